@@ -17,9 +17,12 @@ spec:
     - name: internal
       port: 9092
       type: internal
+      authentication: {type: none}
     - name: external
       port: 9094
       type: nodeport
+      tls: false
+      authentication: {type: none}
       nodePort: 32092
       advertised:
         - {node: 0, host: 127.0.0.1, nodePort: 32093}

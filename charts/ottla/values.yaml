@@ -21,10 +21,10 @@ brokerImage:
 # `auto` chooses `platform` if Helm detects OpenShift, and `image` otherwise.
 podIds: auto
 
-# Reject the spec of any KafkaCluster that has a listener without `authentication`. Its running nodes are not changed, and its status names the listener.
+# Reject the spec of any KafkaCluster that has a listener without authentication, also with `type: none`. Its running nodes are not changed, and its status names the listener.
 requireAuthentication: false
 
-# Make kubectl print a warning for listeners without `authentication`. This installs a ValidatingAdmissionPolicy, and needs `crds` and `clusterRole`.
+# Make kubectl print a warning for listeners that omit `authentication`, and for external ones that omit `tls`. This installs a ValidatingAdmissionPolicy, and needs `crds` and `clusterRole`.
 warnOfOpenListeners: true
 
 # The namespaces in which the operator manages clusters, topics and users. If empty, it manages all namespaces.

@@ -37,7 +37,8 @@ pub fn cluster_json(change: impl FnOnce(&mut Value)) -> Value {
         }],
         "listeners": [
             {"name": "internal", "port": 9092, "type": "internal", "protocol": "PLAINTEXT"},
-            {"name": "external", "port": 9094, "type": "nodeport", "protocol": "PLAINTEXT"},
+            {"name": "external", "port": 9094, "type": "nodeport", "protocol": "PLAINTEXT",
+                "tls": false, "authentication": {"type": "none"}},
         ],
         "config": {"log.retention.hours": 72, "auto.create.topics.enable": false},
     });

@@ -22,6 +22,7 @@ DEMO = kube.cluster(
             "name": "external",
             "port": 9094,
             "type": "nodeport",
+            **kube.UNSECURED,
             "nodePort": kube.NODE_PORT,
             "advertised": [{"node": 0, "host": "127.0.0.1", "nodePort": kube.BROKER_PORT}],
         },

@@ -19,6 +19,7 @@ NAMESPACE = "-".join([BASE, *filter(None, [os.environ.get("PYTEST_XDIST_WORKER")
 CLUSTER = os.environ.get("OTTLA_E2E_CLUSTER", "ottla-e2e")
 KEPT = {"demo"}  # clusters that several tests share
 NODE_PORT, BROKER_PORT = 32192, 32193  # mapped to this machine by `make up`
+UNSECURED = {"tls": False, "authentication": {"type": "none"}}  # an open external listener must state this
 AT_ONCE = "--grace-period=1"
 # What a container may do in the namespace of the tests.
 RESTRICTED = {

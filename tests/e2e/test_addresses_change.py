@@ -56,7 +56,13 @@ def listener_status(name, listener):
 
 INTERNAL = {"name": "internal", "port": 9092, "type": "internal"}
 # `give` is its cloud.
-EDGE = {"name": "edge", "port": 9095, "type": "loadbalancer", "metadata": {"labels": {"kind.ottla.dev/ignore": "true"}}}
+EDGE = {
+    "name": "edge",
+    "port": 9095,
+    "type": "loadbalancer",
+    **kube.UNSECURED,
+    "metadata": {"labels": {"kind.ottla.dev/ignore": "true"}},
+}
 
 
 WORKERS = [f"{kube.CLUSTER}-worker", f"{kube.CLUSTER}-worker2"]
@@ -114,7 +120,7 @@ def test_a_load_balancer_that_comes_late_and_changes(report):
 
 def test_a_node_port_that_changes(report):
     name = "ported"
-    outside = {"name": "outside", "port": 9094, "type": "nodeport"}
+    outside = {"name": "outside", "port": 9094, "type": "nodeport", **kube.UNSECURED}
     kube.apply(kube.cluster(name, listeners=[INTERNAL, outside]))
     kube.until_ready("kafkacluster", name, 180)
     kube.until_served(name)
@@ -142,7 +148,7 @@ def test_a_node_port_that_changes(report):
 
 def test_a_pod_that_moves_to_another_kubernetes_node(report):
     name = "roaming"
-    outside = {"name": "outside", "port": 9094, "type": "nodeport", "preferredAddressTypes": ["Hostname"]}
+    outside = {"name": "outside", "port": 9094, "type": "nodeport", **kube.UNSECURED, "preferredAddressTypes": ["Hostname"]}
     listeners = [INTERNAL, outside]
 
     kube.apply(on(WORKERS[0], name, listeners=listeners))

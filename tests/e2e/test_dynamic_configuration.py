@@ -23,7 +23,10 @@ SECONDS, BACK = 20, 30
 @pytest.fixture(scope="module")
 def begun():
     """Three nodes that the tests here share, reached from this machine, with a live key from the first moment on."""
-    listeners = [{"name": "internal", "port": 9092, "type": "internal"}, {"name": "outside", "port": 9094, "type": "nodeport"}]
+    listeners = [
+        {"name": "internal", "port": 9092, "type": "internal"},
+        {"name": "outside", "port": 9094, "type": "nodeport", **kube.UNSECURED},
+    ]
     with kube.shared(NAME):
         kube.apply(kube.cluster(NAME, replicas=3, listeners=listeners, config={"log.retention.ms": 3600000}))
         yield kube.until_ready("kafkacluster", NAME, 240)

@@ -107,3 +107,7 @@ def test_kubectl_warns_about_an_unauthenticated_listener_by_name():
 
     assert "spec.listeners[side]: no authentication" in warned(CLOSED, OPEN | {"name": "side", "port": 9093})
     assert warned(CLOSED) == ""
+
+    outside = {"name": "outside", "port": 9094, "type": "nodeport"}
+    assert "spec.listeners[outside]: no TLS" in warned(outside | {"authentication": CLOSED["authentication"]})
+    assert warned(OPEN | {"authentication": {"type": "none"}}, outside | kube.UNSECURED) == ""

@@ -17,7 +17,7 @@ TYPES = {"internal": 9092, "cluster-ip": 9093, "pod-ip": 9095, "nodeport": 9096}
 
 
 def listeners():
-    return [{"name": type_.replace("-", ""), "port": port, "type": type_} for type_, port in TYPES.items()]
+    return [{"name": type_.replace("-", ""), "port": port, "type": type_, **kube.UNSECURED} for type_, port in TYPES.items()]
 
 
 def strings():

@@ -44,8 +44,8 @@ pub fn protective_settings(spec: &KafkaClusterSpec) -> String {
     let listeners = spec.listeners.iter().map(|listener| {
         json!([
             listener.name,
-            listener.tls,
-            listener.authentication,
+            listener.tls(),
+            listener.authentication(),
             listener.allow_from,
             listener.type_,
             listener.load_balancer_class,
@@ -129,7 +129,11 @@ mod tests {
 
         let open = settings("port", json!(9094));
         assert_eq!(settings("port", json!(9095)), open);
+        assert_eq!(settings("tls", json!(false)), open);
+        assert_eq!(settings("authentication", json!({"type": "none"})), open);
         for (key, value) in [
+            ("tls", json!(true)),
+            ("authentication", json!({"type": "scram-sha-512"})),
             ("type", json!("internal")),
             ("loadBalancerClass", json!("example.com/internal")),
             ("loadBalancerSourceRanges", json!(["10.0.0.0/8"])),

@@ -48,6 +48,8 @@ pub const REBUILD: &str = "ottla.dev/rebuild";
 pub const OWNER: &str = "ottla.dev/owner";
 /// Annotation of a PVC: whether the node is one of the initial voters and still has its original directory.
 pub const IS_INITIAL_VOTER: &str = "ottla.dev/first-voter";
+/// Annotation of a PVC: the cluster's external listeners as `NAME=TYPE`, joined by commas, or else `none`.
+pub const EXTERNAL_LISTENERS: &str = "ottla.dev/external-listeners";
 /// Annotation of a PVC: the volume's ID in the pool.
 pub const VOLUME: &str = "ottla.dev/volume-id";
 /// Annotation of a StatefulSet and its pod: digest of the rendered pod template.

@@ -46,6 +46,7 @@ pub(super) async fn reconcile(
         spec::security::require_authentication(&resource.spec)?;
     }
     let cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
+    spec::exposure::require_stated_security(resource, &cluster, observed)?;
     check::configuration::validate(&cluster)?;
 
     // A migration stops at the first refusal, so that no node is taken over without all its objects.

@@ -20,6 +20,7 @@ fn apply(
     expected: &str,
 ) -> Result<[String; 2], String> {
     driver.desired.spec.extra_listener = Some(json!({"name": "edge", "port": 9094, "type": "loadbalancer",
+        "tls": false, "authentication": {"type": "none"},
         "loadBalancerClass": class, "loadBalancerSourceRanges": [range]}));
     driver.apply();
     driver.harness.run_for(30)?;

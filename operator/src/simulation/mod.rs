@@ -17,6 +17,7 @@ mod connections;
 mod controllers;
 mod convergence;
 mod ephemeral;
+mod external_listeners;
 mod harness;
 mod history;
 mod idle;

@@ -40,14 +40,16 @@ pub(super) fn translate_all(snapshot: &SourceSnapshot, findings: &mut Findings) 
 
 fn listener(snapshot: &SourceSnapshot, name: &str, port: u16, findings: &mut Findings) -> Listener {
     let mut listener = internal_listener(name, port);
-    listener.tls = snapshot.broker.protocol(name).ends_with("SSL");
+    let mut method = None;
     let results = [
         check_name_and_port(&listener),
-        authentication(&snapshot.broker, name).map(|auth| listener.authentication = auth),
+        authentication(&snapshot.broker, name).map(|auth| method = auth),
         certificate(snapshot, port).map(|secret| listener.certificate_secret = secret),
         allowed_peers(snapshot, port).map(|peers| listener.allow_from = peers),
         set_type_and_addresses(&mut listener, snapshot, name, port),
     ];
+    listener.set_security(snapshot.broker.protocol(name).ends_with("SSL"), method);
+
     let problems = results.into_iter().filter_map(Result::err);
     findings.blockers.extend(problems.map(|why| format!("listener {name} {why}")));
 
@@ -64,28 +66,7 @@ fn listener(snapshot: &SourceSnapshot, name: &str, port: u16, findings: &mut Fin
 }
 
 fn internal_listener(name: &str, port: u16) -> Listener {
-    Listener {
-        name: name.to_lowercase(),
-        port: port.into(),
-        type_: ListenerType::Internal,
-        protocol: Default::default(),
-        tls: false,
-        certificate_secret: None,
-        authentication: None,
-        alternative_names: Vec::new(),
-        hosts: None,
-        parent_refs: Vec::new(),
-        node_port: None,
-        preferred_address_types: Vec::new(),
-        advertised: Vec::new(),
-        allow_from: Vec::new(),
-        external_traffic_policy: None,
-        load_balancer_class: None,
-        load_balancer_source_ranges: Vec::new(),
-        ip_family_policy: None,
-        ip_families: Vec::new(),
-        metadata: Default::default(),
-    }
+    Listener::new(name.to_lowercase(), port.into(), ListenerType::Internal)
 }
 
 /// The migration cannot change the name or the port, because old and new brokers must agree on them.

@@ -1,9 +1,23 @@
 //! `spec.listeners[].authentication`: client authentication.
 
 use kube::KubeSchema;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
+
+/// The `type` that states that a listener has no authentication.
+const NONE: &str = "none";
+
+/// The value of a listener's `authentication`. `type: none` is no [`AuthenticationType`], so that no check
+/// can mistake it for one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum StatedAuthentication {
+    /// `type: none`.
+    Anonymous,
+    /// Any other type.
+    Required(Authentication),
+}
 
 /// Client authentication on a listener.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,8 +33,9 @@ use std::collections::BTreeSet;
 pub struct Authentication {
     /// `scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed
     /// `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires
-    /// `tls: true` on the listener.
+    /// `tls: true` on the listener. `none` states that clients connect without authentication.
     #[serde(rename = "type")]
+    #[schemars(schema_with = "type_schema")]
     pub type_: AuthenticationType,
 
     /// SASL mechanisms, required for type `sasl`: one or more of `plain`, `scram-sha-256` and
@@ -80,7 +95,7 @@ pub struct OAuth {
 }
 
 /// Authentication mechanism of a listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AuthenticationType {
     /// SASL/SCRAM-SHA-512. The principal is `User:NAME`.
@@ -137,4 +152,29 @@ impl Authentication {
             AuthenticationType::Tls => Vec::new(),
         }
     }
+}
+
+impl Serialize for StatedAuthentication {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Anonymous => json!({"type": NONE}).serialize(serializer),
+            Self::Required(authentication) => authentication.serialize(serializer),
+        }
+    }
+}
+
+// An untagged enum would hide which field is invalid.
+impl<'de> Deserialize<'de> for StatedAuthentication {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = Value::deserialize(deserializer)?;
+        if value.get("type").and_then(Value::as_str) == Some(NONE) {
+            return Ok(Self::Anonymous);
+        }
+        Authentication::deserialize(value).map(Self::Required).map_err(D::Error::custom)
+    }
+}
+
+/// Each [`AuthenticationType`], and `none`.
+fn type_schema(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({"type": "string", "enum": ["scram-sha-512", "scram-sha-256", "tls", "oauth", "sasl", NONE]})
 }

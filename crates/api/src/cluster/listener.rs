@@ -1,11 +1,15 @@
 //! `spec.listeners`: client listeners and their advertised addresses.
 
-use super::{Authentication, AuthenticationType, ListenerHosts, ParentRef, SaslMechanism};
+use super::{
+    Authentication, AuthenticationType, ListenerHosts, ParentRef, SaslMechanism,
+    authentication::StatedAuthentication,
+};
 use crate::{ids::NodeId, network::Peer, pods::Metadata};
 use kube::KubeSchema;
 use ottla_config::SecurityProtocol;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// A listener for client connections.
@@ -69,9 +73,12 @@ pub struct Listener {
     pub protocol: Protocol,
 
     /// Enables TLS encryption. Broker certificates cover all advertised addresses. Clients find the CA
-    /// certificate in the Secret `CLUSTER-cluster-ca-cert`. Default: `false`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub tls: bool,
+    /// certificate in the Secret `CLUSTER-cluster-ca-cert`. Required for a new listener of type `nodeport`,
+    /// `loadbalancer` or `gateway`. Default: `false`.
+    // The schema must have no default, or the operator could not tell whether the user has stated it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    tls: Option<bool>,
 
     /// Name of a Secret with your own server certificate in `tls.crt` and `tls.key`. It must be valid for
     /// every advertised host. Requires `tls`. Changes need no restart. Default: certificates issued by the
@@ -80,9 +87,11 @@ pub struct Listener {
     #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"), length(max = 253))]
     pub certificate_secret: Option<String>,
 
-    /// Enables client authentication. If unset, all clients connect as `User:ANONYMOUS`.
+    /// Enables client authentication. Required for a new listener of type `nodeport`, `loadbalancer` or
+    /// `gateway`. If unset, or with `type: none`, all clients connect as `User:ANONYMOUS`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub authentication: Option<Authentication>,
+    #[schemars(with = "Option<Authentication>")]
+    authentication: Option<StatedAuthentication>,
 
     /// Additional subject alternative names (SANs) for the broker certificates, such as a DNS name of the
     /// bootstrap Service. Requires `tls`. Changes need no restart.
@@ -205,6 +214,11 @@ impl ListenerType {
     pub fn has_node_services(self) -> bool {
         matches!(self, Self::ClusterIp | Self::Gateway | Self::Nodeport | Self::Loadbalancer)
     }
+
+    /// Whether this type exposes the listener outside Kubernetes.
+    pub fn is_external(self) -> bool {
+        matches!(self, Self::Gateway | Self::Nodeport | Self::Loadbalancer)
+    }
 }
 
 /// `externalTrafficPolicy` of the Services, for types `nodeport` and `loadbalancer`. `Local` preserves client
@@ -310,6 +324,70 @@ impl AddressType {
 }
 
 impl Listener {
+    /// A listener with only the required fields.
+    pub fn new(name: String, port: i32, type_: ListenerType) -> Self {
+        Self {
+            name,
+            port,
+            type_,
+            protocol: Protocol::default(),
+            tls: None,
+            certificate_secret: None,
+            authentication: None,
+            alternative_names: Vec::new(),
+            hosts: None,
+            parent_refs: Vec::new(),
+            node_port: None,
+            preferred_address_types: Vec::new(),
+            advertised: Vec::new(),
+            allow_from: Vec::new(),
+            external_traffic_policy: None,
+            load_balancer_class: None,
+            load_balancer_source_ranges: Vec::new(),
+            ip_family_policy: None,
+            ip_families: Vec::new(),
+            metadata: Metadata::default(),
+        }
+    }
+
+    /// Whether TLS is enabled.
+    pub fn tls(&self) -> bool {
+        self.tls == Some(true)
+    }
+
+    /// How clients authenticate. `None` if they are anonymous, also with `type: none`.
+    pub fn authentication(&self) -> Option<&Authentication> {
+        match self.authentication.as_ref()? {
+            StatedAuthentication::Anonymous => None,
+            StatedAuthentication::Required(authentication) => Some(authentication),
+        }
+    }
+
+    /// Sets `tls` and `authentication`. If the type is external, it also states those that are off.
+    pub fn set_security(&mut self, tls: bool, authentication: Option<Authentication>) {
+        let is_external = self.type_.is_external();
+        let anonymous = is_external.then_some(StatedAuthentication::Anonymous);
+        self.tls = (tls || is_external).then_some(tls);
+        self.authentication = authentication.map(StatedAuthentication::Required).or(anonymous);
+    }
+
+    /// Which of the fields `tls` and `authentication` the manifest omits.
+    pub fn omitted_security_fields(&self) -> Vec<&'static str> {
+        let tls = self.tls.is_none().then_some("tls");
+        let authentication = self.authentication.is_none().then_some("authentication");
+        tls.into_iter().chain(authentication).collect()
+    }
+
+    /// A copy without `tls: false` and `type: none`, for digests and comparisons.
+    #[must_use]
+    pub fn normalized(&self) -> Self {
+        Self {
+            tls: self.tls().then_some(true),
+            authentication: self.authentication().cloned().map(StatedAuthentication::Required),
+            ..self.clone()
+        }
+    }
+
     /// A node's entry in `advertised`.
     pub fn broker_overrides(&self, node: NodeId) -> Option<&Advertised> {
         self.advertised.iter().find(|entry| entry.node == node.0)
@@ -324,8 +402,8 @@ impl Listener {
 
     /// Kafka's security protocol.
     pub fn security_protocol(&self) -> SecurityProtocol {
-        let sasl = self.authentication.as_ref().filter(|auth| auth.type_ != AuthenticationType::Tls);
-        match (self.tls, sasl) {
+        let sasl = self.authentication().filter(|auth| auth.type_ != AuthenticationType::Tls);
+        match (self.tls(), sasl) {
             (false, None) => SecurityProtocol::Plaintext,
             (true, None) => SecurityProtocol::Ssl,
             (false, Some(_)) => SecurityProtocol::SaslPlaintext,
@@ -335,17 +413,36 @@ impl Listener {
 
     /// Kafka's names of the enabled SASL mechanisms, the strongest first.
     pub fn mechanisms(&self) -> Vec<&'static str> {
-        self.authentication.as_ref().map(Authentication::mechanism_names).unwrap_or_default()
+        self.authentication().map(Authentication::mechanism_names).unwrap_or_default()
     }
 
     /// Whether `authentication.mechanisms` lists this mechanism.
     pub fn lists_mechanism(&self, mechanism: SaslMechanism) -> bool {
-        self.authentication.as_ref().is_some_and(|auth| auth.mechanisms.contains(&mechanism))
+        self.authentication().is_some_and(|auth| auth.mechanisms.contains(&mechanism))
     }
 
     /// Whether clients must present a certificate (mutual TLS).
     pub fn requires_client_certificates(&self) -> bool {
-        self.authentication.as_ref().is_some_and(|auth| auth.type_ == AuthenticationType::Tls)
+        self.authentication().is_some_and(|auth| auth.type_ == AuthenticationType::Tls)
+    }
+}
+
+/// Adds `tls: false` and `authentication: {type: none}` where an external listener in the JSON of a cluster's
+/// `spec` omits the field. The operator then accepts the spec for a new cluster.
+pub fn state_listener_security(spec: &mut Value) {
+    let listeners = spec.get_mut("listeners").and_then(Value::as_array_mut);
+    for listener in listeners.into_iter().flatten().filter_map(Value::as_object_mut) {
+        let type_ = listener.get("type").and_then(|type_| ListenerType::deserialize(type_).ok());
+        if !type_.is_some_and(ListenerType::is_external) {
+            continue;
+        }
+
+        for (key, off) in [("tls", json!(false)), ("authentication", json!(StatedAuthentication::Anonymous))]
+        {
+            if listener.get(key).is_none_or(Value::is_null) {
+                listener.insert(key.to_owned(), off);
+            }
+        }
     }
 }
 
@@ -393,4 +490,77 @@ pub struct Advertised {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "crate::pods::annotations_schema")]
     pub annotations: BTreeMap<String, String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn manifest(type_: &str, security: &Value) -> Value {
+        let mut listener = json!({"name": "a", "port": 9094, "type": type_, "protocol": "PLAINTEXT"});
+        listener.as_object_mut().unwrap().extend(security.as_object().unwrap().clone());
+        listener
+    }
+
+    fn open() -> Value {
+        json!({"tls": false, "authentication": {"type": "none"}})
+    }
+
+    #[test]
+    fn the_explicit_form_is_kept_but_means_no_security() {
+        let explicit = Listener::deserialize(manifest("nodeport", &open())).unwrap();
+        let omitted = Listener::deserialize(manifest("nodeport", &json!({}))).unwrap();
+
+        assert_eq!(json!(explicit), manifest("nodeport", &open()));
+        assert_eq!((explicit.tls(), explicit.authentication()), (false, None));
+        assert_eq!(explicit.security_protocol(), SecurityProtocol::Plaintext);
+        assert_eq!(json!(explicit.normalized()), manifest("nodeport", &json!({})));
+        assert_eq!(explicit.omitted_security_fields().len(), 0);
+        assert_eq!(omitted.omitted_security_fields(), ["tls", "authentication"]);
+    }
+
+    #[test]
+    fn only_none_among_the_types_of_the_schema_is_anonymous() {
+        let schema = schemars::schema_for!(Listener).to_value();
+        let types = schema["$defs"]["Authentication"]["properties"]["type"]["enum"].as_array().unwrap();
+        assert_eq!(types.len(), 6);
+
+        for type_ in types {
+            let security = json!({"authentication": {"type": type_}});
+            let listener = Listener::deserialize(manifest("internal", &security)).unwrap();
+            assert_eq!(listener.authentication().is_none(), type_ == "none", "{type_}");
+        }
+        assert_eq!(schema["properties"]["tls"].get("default"), None);
+    }
+
+    #[test]
+    fn an_unknown_type_is_an_error_that_names_it() {
+        let listener = manifest("internal", &json!({"authentication": {"type": "kerberos"}}));
+        assert!(Listener::deserialize(listener).unwrap_err().to_string().contains("`kerberos`"));
+    }
+
+    #[test]
+    fn only_the_omitted_fields_of_external_listeners_are_stated() {
+        let scram = json!({"type": "scram-sha-512"});
+        for (type_, before, after) in [
+            ("nodeport", json!({}), open()),
+            ("nodeport", json!({"authentication": null}), open()),
+            (
+                "loadbalancer",
+                json!({"authentication": scram}),
+                json!({"tls": false, "authentication": scram}),
+            ),
+            ("gateway", json!({"tls": true}), json!({"tls": true, "authentication": {"type": "none"}})),
+            ("internal", json!({}), json!({})),
+            ("cluster-ip", json!({"tls": true}), json!({"tls": true})),
+        ] {
+            let mut spec = json!({"listeners": [manifest(type_, &before)]});
+            state_listener_security(&mut spec);
+            assert_eq!(spec["listeners"][0], manifest(type_, &after));
+
+            let mut typed = Listener::deserialize(manifest(type_, &before)).unwrap();
+            typed.set_security(typed.tls(), typed.authentication().cloned());
+            assert_eq!(json!(typed), manifest(type_, &after));
+        }
+    }
 }

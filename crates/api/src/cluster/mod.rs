@@ -19,7 +19,7 @@ pub use backup::{
 pub use gateway::{ListenerHosts, ParentRef};
 pub use listener::{
     AddressType, Advertised, ExternalTrafficPolicy, IpFamily, IpFamilyPolicy, Listener, ListenerType,
-    Protocol,
+    Protocol, state_listener_security,
 };
 pub use pool::{AutoGrow, NodePool, Role, Storage, StorageType, Volume};
 pub use rack::{ClientRacksSpec, Rack, TopologyKey};

@@ -54,12 +54,12 @@ impl Login {
         // An anonymous client has no ACLs of its own, and a tenant cannot read the cluster's CA.
         let needs_user = connect.belongs_to_tenant() || cluster.spec.authorization.is_some();
         let candidates = cluster.spec.listeners.iter().filter_map(|listener| {
-            let login = match &listener.authentication {
+            let login = match listener.authentication() {
                 Some(authentication) => Self::Generated(user_type(authentication.type_)?),
                 None if connect.belongs_to_tenant() => return None,
                 None => Self::Anonymous(Box::new(listener.clone())),
             };
-            let is_anonymous = listener.authentication.is_none();
+            let is_anonymous = listener.authentication().is_none();
             let is_change = current.is_some_and(|current| login != Self::Generated(current));
             Some((
                 (
@@ -86,7 +86,7 @@ impl Login {
         match self {
             Self::Generated(_) => Some(names::workers(&connect.name_any())),
             Self::Provided(user) => Some(user.clone()),
-            Self::Anonymous(listener) => listener.tls.then(|| trust_secret(&connect.spec.cluster)),
+            Self::Anonymous(listener) => listener.tls().then(|| trust_secret(&connect.spec.cluster)),
         }
     }
 
@@ -123,7 +123,7 @@ impl Login {
 
 fn anonymous_settings(listener: &Listener, cluster: &KafkaCluster) -> Option<BTreeMap<String, String>> {
     let status = cluster.status.as_ref()?.listeners.iter().find(|status| status.name == listener.name)?;
-    let protocol = if listener.tls { "SSL" } else { "PLAINTEXT" };
+    let protocol = if listener.tls() { "SSL" } else { "PLAINTEXT" };
     Some(BTreeMap::from([
         ("bootstrap.servers".to_owned(), status.bootstrap_servers.clone()?),
         ("security.protocol".to_owned(), protocol.to_owned()),

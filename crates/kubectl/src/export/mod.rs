@@ -9,6 +9,7 @@ pub(crate) use members::with_explicit_group;
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use ottla_api::cluster::state_listener_security;
 use ottla_api::export::{
     ExportedVersions, RESTORE_CAS, SETTINGS_EXPORTED, STARTED_EMPTY, ca_secrets, certificate_bodies,
     is_ca_or_truststore, protective_settings,
@@ -139,6 +140,10 @@ fn with_restore_spec(old: &Value, objects: &[Value]) -> Value {
     set(&mut cluster, &["spec", "restore"], restore);
     annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(name(old), objects));
 
+    // The listeners of the restored cluster are new to the operator.
+    if let Some(spec) = cluster.get_mut("spec") {
+        state_listener_security(spec);
+    }
     // A hibernated cluster would never restore.
     remove(&mut cluster, "/spec", "mode");
     // The restored cluster uploads its own remote segments.

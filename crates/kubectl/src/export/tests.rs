@@ -42,6 +42,15 @@ fn an_adopted_cluster_is_restored_without_its_old_addresses() {
 }
 
 #[test]
+fn an_open_external_listener_is_exported_in_the_explicit_form() {
+    let spec = json!({"backup": {"store": "main"}, "listeners": [{"name": "edge", "type": "nodeport"}]});
+    let spec = &exported_items(object("KafkaCluster", "demo", &spec), &[]).unwrap()[0]["spec"];
+    let expected =
+        json!({"name": "edge", "type": "nodeport", "tls": false, "authentication": {"type": "none"}});
+    assert_eq!(spec["listeners"][0], expected);
+}
+
+#[test]
 fn exports_tenants_before_the_cluster_and_skips_resources_of_other_clusters() {
     let others = [
         object("KafkaTopic", "own", &json!({"cluster": "demo", "clusterNamespace": "shop"})),

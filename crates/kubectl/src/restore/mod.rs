@@ -11,6 +11,7 @@ mod tenant_record;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_api::cluster::state_listener_security;
 use ottla_api::export::{RESTORE_CAS, ca_secrets, retention_settings};
 use ottla_api::names::{self, OWNER};
 use ottla_api::user::EXPORTED_AT;
@@ -205,10 +206,13 @@ pub fn plan(
     Ok(plan)
 }
 
-/// Applies the options, and fills in the export times that earlier releases did not write.
+/// Applies the options, and fills in the fields and export times that earlier releases did not write.
 fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, RestoreError> {
     let mut file = ExportFile::new(items)?;
     remove(&mut file.cluster, "/spec", "mode");
+    if let Some(spec) = file.cluster.get_mut("spec") {
+        state_listener_security(spec);
+    }
 
     if let Some(time) = &options.time {
         set(&mut file.cluster, &["spec", "restore", "time"], time.trim().into());
@@ -384,6 +388,7 @@ fn comparable_spec(resource: &Value) -> Option<Value> {
     // The API server adds defaults to these.
     remove(&mut spec, "", "restore");
     remove(&mut spec, "", "mode");
+    state_listener_security(&mut spec);
     Some(spec)
 }
 

@@ -88,6 +88,21 @@ fn adds_the_safety_annotations_to_an_export_from_an_earlier_release() {
 }
 
 #[test]
+fn an_open_external_listener_of_an_old_export_gets_the_explicit_form() {
+    let mut items = export();
+    let old = items.iter_mut().find(|item| kind(item) == CLUSTER).unwrap();
+    old["spec"]["listeners"] = json!([{"name": "edge", "type": "nodeport"}]);
+    let old = old.clone();
+
+    let objects = run_restore(&items, Vec::new(), Fail);
+    let restored = objects.last().unwrap();
+    let expected =
+        json!({"name": "edge", "type": "nodeport", "tls": false, "authentication": {"type": "none"}});
+    assert_eq!(restored["spec"]["listeners"][0], expected);
+    assert_eq!(comparable_spec(&old), comparable_spec(restored), "both forms are the same spec");
+}
+
+#[test]
 fn conflicting_secrets_fail_the_restore_by_default() {
     let message = plan_restore(&export(), &secrets_of("empty"), Fail).unwrap_err();
 

@@ -49,7 +49,7 @@ pub fn compute_desired(
     observed: &Observed,
     addresses: &Addresses,
 ) -> Vec<DesiredAddresses> {
-    let with_tls = cluster.listeners.iter().filter(|listener| listener.tls);
+    let with_tls = cluster.listeners.iter().filter(|listener| listener.tls());
     let for_node = |node: &Node| {
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name).filter(|p| is_running(p))?;

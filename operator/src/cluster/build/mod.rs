@@ -21,7 +21,7 @@ pub mod stateful_set;
 
 use super::{
     observe::{Observed, pod},
-    spec::{Node, ValidatedCluster, unknown_fields},
+    spec::{Node, ValidatedCluster, exposure, unknown_fields},
 };
 use address::Addresses;
 use k8s_openapi::{
@@ -85,7 +85,8 @@ impl NodeWorkload {
 
 /// Builds the PVCs and Services.
 pub fn prerequisites(cluster: &ValidatedCluster, observed: &Observed) -> Prerequisites {
-    let claims = |node| pvc::build(cluster, node);
+    let external_listeners = exposure::pvc_annotation(cluster, observed);
+    let claims = |node| pvc::build(cluster, node, external_listeners.as_deref());
     Prerequisites {
         pvcs: cluster.nodes.iter().flat_map(claims).collect(),
         services: service::build(cluster, observed),
@@ -202,7 +203,7 @@ fn start_addresses(
 
     let depends_on_kube_node = |l: &Listener| {
         l.type_ == ListenerType::Nodeport
-            && (l.tls || !l.preferred_address_types.is_empty() || !l.ip_families.is_empty())
+            && (l.tls() || !l.preferred_address_types.is_empty() || !l.ip_families.is_empty())
     };
     let depends_on_kube_node = cluster.listeners.iter().any(depends_on_kube_node);
 

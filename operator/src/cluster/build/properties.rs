@@ -217,7 +217,7 @@ fn startup_address(
 ) -> Option<Address> {
     let address = addresses.advertised(cluster, listener, node, BrokerPhase::Starting(pod))?;
     match listener.type_ {
-        _ if !listener.tls || !address.host.contains('$') => Some(address),
+        _ if !listener.tls() || !address.host.contains('$') => Some(address),
         ListenerType::Nodeport => addresses.advertised(cluster, listener, node, BrokerPhase::Running(pod?)),
         _ => None,
     }

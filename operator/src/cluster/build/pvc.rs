@@ -13,16 +13,25 @@ use k8s_openapi::{
 use ottla_api::DeletionPolicy;
 use std::collections::BTreeMap;
 
-/// Builds the PVCs of one node.
-pub fn build(cluster: &ValidatedCluster, node: &Node) -> Vec<PersistentVolumeClaim> {
+/// Builds the PVCs of one node. `external_listeners` is the value of [`names::EXTERNAL_LISTENERS`].
+pub fn build(
+    cluster: &ValidatedCluster,
+    node: &Node,
+    external_listeners: Option<&str>,
+) -> Vec<PersistentVolumeClaim> {
     node.volumes
         .iter()
         .filter(|_| node.ephemeral.is_none())
-        .map(|volume| build_pvc(cluster, node, volume))
+        .map(|volume| build_pvc(cluster, node, volume, external_listeners))
         .collect()
 }
 
-fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> PersistentVolumeClaim {
+fn build_pvc(
+    cluster: &ValidatedCluster,
+    node: &Node,
+    volume: &NodeVolume,
+    external_listeners: Option<&str>,
+) -> PersistentVolumeClaim {
     let mut annotations = pvc::keep_annotations();
     annotations.extend(node.pvc_metadata.annotations.clone());
     annotations.extend([
@@ -47,6 +56,9 @@ fn build_pvc(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Pe
     }
     if let Some(restore) = &cluster.backup.restore {
         annotations.insert(names::RESTORE_TARGET.to_owned(), backup::restore_target(&restore.spec));
+    }
+    if let Some(listeners) = external_listeners {
+        annotations.insert(names::EXTERNAL_LISTENERS.to_owned(), listeners.to_owned());
     }
     annotations.insert(names::IS_INITIAL_VOTER.to_owned(), node.is_initial_voter.to_string());
 

@@ -357,6 +357,10 @@ async fn prepare_spec(
 
     // Publishes an event for each skipped node ID. All later steps need the IDs.
     let desired = act::node_ids::validate(cluster, observed, context).await??;
+    // The listeners of the last valid spec are not new.
+    if source == SpecSource::Current {
+        spec::exposure::require_stated_security(cluster, &desired, observed)?;
+    }
 
     let mut candidate = resolve_stores(cluster, desired, observed, context).await?;
     let desired = &mut candidate.desired;

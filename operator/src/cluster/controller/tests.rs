@@ -175,8 +175,10 @@ fn a_rejected_spec_still_retains_pvcs_and_pauses_a_rollout() {
         let saved_data = spec::last_valid::data(valid);
         spec::last_valid::of(rejected, &saved_data, &[spec::last_valid::digest(&saved_data)]).unwrap().spec
     };
-    assert_eq!(last_of(&valid, &rejected), rejected.spec);
-    assert_eq!(last_of(&rejected, &valid), rejected.spec, "safety settings are never relaxed");
+    let mut expected = rejected.spec.clone();
+    expected.listeners[1] = expected.listeners[1].normalized();
+    assert_eq!(last_of(&valid, &rejected), expected);
+    assert_eq!(last_of(&rejected, &valid), expected, "safety settings are never relaxed");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 
 use crate::cluster::observe::Observed;
 use kube::ResourceExt;
-use ottla_api::{DeletionPolicy, KafkaCluster, KafkaClusterSpec, rollout::Approval};
+use ottla_api::{DeletionPolicy, KafkaCluster, KafkaClusterSpec, cluster::Listener, rollout::Approval};
 use ottla_client::admin::fingerprint;
 use std::collections::BTreeMap;
 
@@ -18,8 +18,12 @@ type Data = BTreeMap<String, String>;
 
 /// The data of the ConfigMap that records the spec of `cluster`.
 pub fn data(cluster: &KafkaCluster) -> Data {
+    // Earlier releases cannot parse `type: none`, and need this spec after a rollback of the operator.
+    let listeners = cluster.spec.listeners.iter().map(Listener::normalized).collect();
+    let spec = KafkaClusterSpec { listeners, ..cluster.spec.clone() };
+
     let entries = [
-        (SPEC, serde_json::to_string(&cluster.spec).unwrap_or_default()),
+        (SPEC, serde_json::to_string(&spec).unwrap_or_default()),
         (UID, cluster.uid().unwrap_or_default()),
         (GENERATION, cluster.metadata.generation.unwrap_or_default().to_string()),
     ];

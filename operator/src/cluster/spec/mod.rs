@@ -6,6 +6,7 @@ mod client_racks;
 pub mod configuration;
 pub mod enforcement;
 mod ephemeral;
+pub mod exposure;
 mod hosts;
 pub mod identity;
 pub mod last_valid;
@@ -70,7 +71,7 @@ pub struct ValidatedCluster {
     pub nodes: Vec<Node>,
     /// The initial voters, as a comma-separated list of `id@host:port:directory-id`.
     pub initial_voters: String,
-    /// `spec.listeners`.
+    /// `spec.listeners`, normalized.
     pub listeners: Vec<Listener>,
     /// The ACL authorization settings. If `None`, every client has full access.
     pub authorization: Option<Authorization>,

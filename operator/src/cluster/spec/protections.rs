@@ -31,8 +31,8 @@ pub fn desired_modes(
 
     let listener_settings = spec.listeners.iter().flat_map(|listener| {
         [
-            (name(&listener.name, MissingSecurity::Tls), listener.tls),
-            (name(&listener.name, MissingSecurity::Authentication), listener.authentication.is_some()),
+            (name(&listener.name, MissingSecurity::Tls), listener.tls()),
+            (name(&listener.name, MissingSecurity::Authentication), listener.authentication().is_some()),
         ]
     });
     let settings = listener_settings.chain([(AUTHORIZATION.to_owned(), spec.authorization.is_some())]);

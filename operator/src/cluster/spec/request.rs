@@ -10,6 +10,7 @@ use crate::digest::digest;
 use ottla_api::{
     KafkaCluster,
     cluster::{Listener, NodePool},
+    pods::Metadata,
 };
 use std::collections::BTreeMap;
 
@@ -67,7 +68,7 @@ pub fn digest_of(
 /// to keep the digest equal to that of older releases, which restarted brokers for them. A changed digest
 /// alone restarts no pod whose rendered template is unchanged.
 fn pod_relevant_fields(listener: &Listener) -> Listener {
-    let mut stripped = listener.clone();
+    let mut stripped = listener.normalized();
     stripped.advertised.iter_mut().for_each(|a| a.annotations.clear());
     stripped.advertised.retain(|a| a.host.is_some() || a.port.is_some() || a.node_port.is_some());
     stripped.alternative_names.clear();
@@ -77,7 +78,9 @@ fn pod_relevant_fields(listener: &Listener) -> Listener {
     stripped.load_balancer_source_ranges.clear();
     stripped.ip_family_policy = None;
     stripped.ip_families.clear();
-
-    let (metadata, allow_from, preferred_address_types, external_traffic_policy) = Default::default();
-    Listener { metadata, allow_from, preferred_address_types, external_traffic_policy, ..stripped }
+    stripped.metadata = Metadata::default();
+    stripped.allow_from.clear();
+    stripped.preferred_address_types.clear();
+    stripped.external_traffic_policy = None;
+    stripped
 }

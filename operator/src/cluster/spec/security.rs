@@ -21,13 +21,13 @@ pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
         return Err(Invalid::Spec { field: "spec.security.target".to_owned(), reason: reason.to_owned() });
     }
 
-    let Some(anonymous) = spec.listeners.iter().find(|listener| listener.authentication.is_none()) else {
+    let Some(anonymous) = spec.listeners.iter().find(|listener| listener.authentication().is_none()) else {
         return Ok(());
     };
     Err(Invalid::Spec {
         field: format!("spec.listeners[{}].authentication", anonymous.name),
-        reason: "is required, because the operator runs with requireAuthentication: set a type, such as \
-            scram-sha-512"
+        reason: "is required, because the operator runs with requireAuthentication: set a type other than \
+            none, such as scram-sha-512"
             .to_owned(),
     })
 }
@@ -72,7 +72,7 @@ pub fn requires_inter_node_tls(
         || observed.config_maps.iter().any(disables_plaintext);
     let spec = &cluster.spec;
     let is_secured = spec.authorization.is_some()
-        || spec.listeners.iter().any(|listener| listener.authentication.is_some());
+        || spec.listeners.iter().any(|listener| listener.authentication().is_some());
     is_secured && (was_enforced || observed.stateful_sets.iter().all(is_current))
 }
 
@@ -81,13 +81,13 @@ pub fn warnings(spec: &KafkaClusterSpec, overrides: &[String]) -> Vec<String> {
     let mut warnings = overrides.to_vec();
     for listener in &spec.listeners {
         let field = format!("spec.listeners[{}]", listener.name);
-        if spec.authorization.is_some() && listener.authentication.is_none() {
+        if spec.authorization.is_some() && listener.authentication().is_none() {
             warnings.push(format!(
                 "{field}: authorization is enabled, but this listener has no authentication, so its \
                  clients get the ACLs of User:ANONYMOUS; set authentication"
             ));
         }
-        if listener.authentication.is_some() && !listener.tls {
+        if listener.authentication().is_some() && !listener.tls() {
             let exposed = if listener.lists_mechanism(SaslMechanism::Plain) {
                 "PLAIN passwords and traffic"
             } else {
@@ -142,6 +142,13 @@ mod tests {
         assert_eq!(rejection(&all), None);
         let message = rejection(&secured).unwrap();
         assert!(message.contains("spec.listeners[internal].authentication"), "{message}");
+
+        let stated = |spec: &mut Value| {
+            all(spec);
+            spec["listeners"][1]["authentication"] = json!({"type": "none"});
+        };
+        let message = rejection(&stated).unwrap();
+        assert!(message.contains("spec.listeners[external].authentication"), "{message}");
     }
 
     #[test]

@@ -230,7 +230,7 @@ fn listener(
         bootstrap_servers: addresses.bootstrap(cluster, listener, observed),
         security_protocol: Some(listener.security_protocol().name().to_owned()),
         sasl_mechanism: listener.mechanisms().first().copied().map(str::to_owned),
-        trust_secret: listener.tls.then(|| names::trust_secret(&cluster.name)),
+        trust_secret: listener.tls().then(|| names::trust_secret(&cluster.name)),
         pending: addresses.pending(cluster, listener),
     }
 }

@@ -3,7 +3,7 @@
 
 use super::cel::schema;
 use crate::{
-    cluster::{check::configuration, observe::Observed},
+    cluster::{check::configuration, observe::Observed, spec::exposure},
     fixtures::validated,
 };
 use kube_cel::Validator;
@@ -216,6 +216,8 @@ fn check_array(schema: &Value, list: &[Value], path: &str, errors: &mut Vec<Stri
 fn validate_cluster(object: Value) -> Result<Vec<String>, String> {
     let cluster: KafkaCluster = serde_json::from_value(object).map_err(|e| e.to_string())?;
     let validated = validated(&cluster, &Observed::default()).map_err(|e| e.to_string())?;
+    exposure::require_stated_security(&cluster, &validated, &Observed::default())
+        .map_err(|e| e.to_string())?;
     configuration::validate(&validated).map_err(|e| e.to_string())?;
     Ok(validated.warnings)
 }

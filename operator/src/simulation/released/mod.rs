@@ -68,7 +68,7 @@ fn check_object(stored: &Value, world: &World) -> CheckResult {
     let key = key_of(stored);
     let is_of_node = stored["metadata"]["labels"][names::NODE].is_string();
     match key.kind.as_str() {
-        PVCS => check_same(stored, world, &["/metadata/uid", "/metadata/annotations", "/metadata/labels"]),
+        PVCS => check_pvc(stored, world),
         SECRETS => check_credentials(stored, world),
         SERVICES => check_same(stored, world, &["/metadata/uid"]),
         CONFIG_MAPS if !is_of_node => check_same(stored, world, &["/data"]),
@@ -77,6 +77,17 @@ fn check_object(stored: &Value, world: &World) -> CheckResult {
         kind if kind.starts_with("kafka") => check_status(stored, world),
         _ => Ok(()),
     }
+}
+
+/// The PVC is unchanged, except that it records the external listeners once no adoption is pending. No
+/// snapshot has such a listener.
+fn check_pvc(stored: &Value, world: &World) -> CheckResult {
+    let cluster = world.kube.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
+    let mut expected = stored.clone();
+    if cluster["spec"]["adoption"]["phase"] != "migrating" {
+        expected["metadata"]["annotations"][names::EXTERNAL_LISTENERS] = json!("none");
+    }
+    check_same(&expected, world, &["/metadata/uid", "/metadata/annotations", "/metadata/labels"])
 }
 
 fn check_same(stored: &Value, world: &World, pointers: &[impl AsRef<str>]) -> CheckResult {

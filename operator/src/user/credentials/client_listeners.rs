@@ -125,7 +125,7 @@ pub fn has_listener(cluster: &KafkaCluster, type_: AuthenticationType) -> bool {
         .spec
         .listeners
         .iter()
-        .filter_map(|listener| listener.authentication.as_ref())
+        .filter_map(Listener::authentication)
         .any(|auth| type_of(auth.type_) == Some(type_) || is_accepted(type_, &auth.mechanisms))
 }
 
@@ -138,9 +138,9 @@ fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
     let client_listener = |listener: &Listener| {
         Some(ClientListener {
             bootstrap: bootstrap_servers(listener)?,
-            uses_tls: listener.tls,
-            user_type: listener.authentication.as_ref().and_then(|auth| type_of(auth.type_)),
-            mechanisms: listener.authentication.iter().flat_map(|auth| &auth.mechanisms).copied().collect(),
+            uses_tls: listener.tls(),
+            user_type: listener.authentication().and_then(|auth| type_of(auth.type_)),
+            mechanisms: listener.authentication().map(|auth| auth.mechanisms.clone()).unwrap_or_default(),
             is_internal: listener.type_ == ListenerType::Internal,
         })
     };

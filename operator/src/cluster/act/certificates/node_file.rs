@@ -31,7 +31,7 @@ pub(super) enum SecretUsage {
 impl SecretUsage {
     /// The Secrets that a listener references, each with its purpose.
     pub(super) fn for_listener(listener: &Listener) -> impl Iterator<Item = (Self, &String)> {
-        let authentication = listener.authentication.as_ref();
+        let authentication = listener.authentication();
         let trust =
             if listener.requires_client_certificates() { Self::ClientCas } else { Self::OAuthTruststore };
 

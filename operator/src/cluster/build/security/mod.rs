@@ -152,7 +152,7 @@ impl SecurityFile {
 
     fn add_listener(&mut self, cluster: &ValidatedCluster, listener: &Listener) {
         let mut set = |key: &str, value: &str| self.set_for_listener(&listener.name, key, value);
-        if listener.tls {
+        if listener.tls() {
             set("ssl.keystore.location", &path(names::KEY_STORE_FILE));
         }
         if listener.requires_client_certificates() {
@@ -164,7 +164,7 @@ impl SecurityFile {
         if !mechanisms.is_empty() {
             set("sasl.enabled.mechanisms", &mechanisms.join(","));
         }
-        let oauth = listener.authentication.iter().flat_map(|authentication| &authentication.oauth);
+        let oauth = listener.authentication().into_iter().flat_map(|authentication| &authentication.oauth);
         oauth.flat_map(oauth_properties).for_each(|(key, value)| set(key, value));
 
         // The `Trial` stage is permissive mode.

@@ -137,7 +137,7 @@ fn has_value(value: Option<&str>, expected: &str) -> bool {
 
 fn rejection_reason(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<String> {
     let is_secured = spec.authorization.is_some()
-        || spec.listeners.iter().any(|listener| listener.authentication.is_some());
+        || spec.listeners.iter().any(|listener| listener.authentication().is_some());
     let is_permissive = spec.security.as_ref().is_some_and(|security| security.target == Some(Target::Open));
     let inherited = spec
         .adoption
@@ -171,8 +171,8 @@ fn prefix(listener: &Listener) -> String {
 /// `key` is without the listener's prefix.
 fn listener_rejection_reason(listener: &Listener, key: &str, value: Option<&str>) -> Option<String> {
     let (clients, setting) = match key {
-        PLAINTEXT if listener.tls && !has_value(value, "false") => ("plaintext", "tls"),
-        ANONYMOUS if listener.authentication.is_some() && !has_value(value, "false") => {
+        PLAINTEXT if listener.tls() && !has_value(value, "false") => ("plaintext", "tls"),
+        ANONYMOUS if listener.authentication().is_some() && !has_value(value, "false") => {
             ("anonymous", "authentication")
         }
         "ssl.client.auth" if listener.requires_client_certificates() && !has_value(value, "required") => {
@@ -206,8 +206,7 @@ fn effect(spec: &KafkaClusterSpec, key: &str, value: Option<&str>, is_config: bo
 
 fn effect_on_listener(listener: &Listener, key: &str, value: Option<&str>) -> Option<String> {
     let field = format!("spec.listeners[{}].authentication", listener.name);
-    let has_oauth =
-        listener.authentication.as_ref().is_some_and(|authentication| authentication.oauth.is_some());
+    let has_oauth = listener.authentication().is_some_and(|authentication| authentication.oauth.is_some());
     let mechanisms = listener.mechanisms();
     if key == "sasl.enabled.mechanisms" && !mechanisms.is_empty() && !is_equivalent(value, &mechanisms) {
         return Some(format!(

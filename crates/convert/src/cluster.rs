@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ottla_api::cluster::state_listener_security;
 use ottla_api::names::{ADMIN_PORT, CONTROLLER_PORT, HTTP_PORT, REPLICATION_PORT, bootstrap};
 use serde_json::{Value, json};
 
 use crate::field::Field;
 use crate::names;
-use crate::output::{put, resource};
+use crate::output::{put, resource, text_at};
 use crate::validation::validate_broker_config;
 use crate::value::Properties;
 
@@ -214,13 +215,15 @@ impl Cluster {
 
         self.listeners.iter_mut().for_each(|listener| listener.propagate_internal_annotations(source));
         self.separate_ephemeral_storage(source);
-        self.keep_replication_defaults(config);
+        self.report_replication_defaults(config);
         validate_broker_config(config, &self.config);
 
         let mut spec = self.spec.clone();
         put(&mut spec, "nodePools", self.pools.iter().map(Pool::to_value).collect::<Value>());
         put(&mut spec, "listeners", self.listeners.iter().map(Listener::to_value).collect::<Value>());
         put(&mut spec, "config", self.config.clone());
+        state_listener_security(&mut spec);
+        report_open_listeners(source, &spec);
         resource("KafkaCluster", &self.name, &self.namespace, spec)
     }
 
@@ -244,19 +247,21 @@ impl Cluster {
         }
     }
 
-    /// Pins Kafka's replication defaults, which Strimzi and Bitnami use. Ottla's operator would derive them
-    /// from the number of brokers.
-    fn keep_replication_defaults(&mut self, source: &Field<'_>) {
+    /// Strimzi and Bitnami use Kafka's replication defaults. Ottla's operator derives them from the number of
+    /// brokers.
+    fn report_replication_defaults(&self, source: &Field<'_>) {
         let brokers = self.brokers().len().clamp(1, 3);
-        for (key, operator_default) in
-            [("default.replication.factor", brokers), ("min.insync.replicas", brokers - 1)]
-        {
-            if operator_default > 1 && !self.config.contains_key(key) {
-                self.config.insert(key.to_owned(), 1.into());
-                source.report_changed(&format!(
-                    "added {key}: 1, the source's default. Remove it to get Ottla's safer {operator_default}"
-                ));
-            }
+        if brokers > 1 && !self.config.contains_key("default.replication.factor") {
+            source.report_changed(&format!(
+                "default.replication.factor defaults to {brokers} instead of 1, so new topics need more disk \
+                 space"
+            ));
+        }
+        if brokers > 2 && !self.config.contains_key("min.insync.replicas") {
+            source.report_changed(
+                "min.insync.replicas defaults to 2 instead of 1, so a topic with 2 replicas rejects acks=all \
+                 writes while a broker restarts: give it 3",
+            );
         }
 
         for key in ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"] {
@@ -265,6 +270,19 @@ impl Cluster {
                     "{key} defaults to {brokers}, the number of brokers, instead of 3"
                 ));
             }
+        }
+    }
+}
+
+/// `type: none` silences kubectl's warning, so the report has to name these listeners.
+fn report_open_listeners(source: &Field<'_>, spec: &Value) {
+    for listener in spec.get("listeners").and_then(Value::as_array).into_iter().flatten() {
+        if text_at(listener, "/authentication/type") == "none" {
+            source.report_changed(&format!(
+                "the external listener {} has no authentication, so any client that reaches it can connect. \
+                 It got authentication: {{type: none}}",
+                text_at(listener, "/name")
+            ));
         }
     }
 }

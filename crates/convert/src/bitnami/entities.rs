@@ -185,10 +185,15 @@ fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<
     let mut spec = json!({
         "cluster": cluster.name,
         "partitions": partitions.number(1..=100_000).unwrap_or(1),
-        "replicas": cluster.limit_replicas(&replicas, replicas.number(1..=32767).unwrap_or(1)),
         // The chart never deletes a topic.
         "deletionPolicy": "Retain",
     });
+    if let Some(count) = replicas.number(1..=32767) {
+        put(&mut spec, "replicas", cluster.limit_replicas(&replicas, count));
+    } else if !replicas.is_set() {
+        replicas
+            .report_changed("topics get the cluster's default.replication.factor, instead of the chart's 1");
+    }
     put(&mut spec, "config", config::topic(&source.at("config"), Some(cluster)));
 
     let name = names::resource(&topic);

@@ -48,19 +48,19 @@ pub const LEGACY: [(&str, &str); 23] = [
     ("transactionStateLogMinIsr", "transaction.state.log.min.isr"),
     ("transactionStateLogReplicationFactor", "transaction.state.log.replication.factor"),
 ];
-/// The chart's defaults for the `LEGACY` values, where they differ from Kafka's.
-const LEGACY_DEFAULTS: [(&str, &str); 10] = [
+/// The chart's defaults for the `LEGACY` values, where they differ from Kafka's and are kept.
+const LEGACY_DEFAULTS: [(&str, &str); 7] = [
     ("allowEveryoneIfNoAclFound", "true"),
     ("deleteTopicEnable", "false"),
     ("logFlushIntervalMessages", "10000"),
     ("logFlushIntervalMs", "1000"),
     ("logRetentionBytes", "1073741824"),
     ("maxMessageBytes", "1000012"),
-    ("offsetsTopicReplicationFactor", "1"),
     ("superUsers", "User:admin"),
-    ("transactionStateLogMinIsr", "1"),
-    ("transactionStateLogReplicationFactor", "1"),
 ];
+/// The `LEGACY` values whose default of 1 is not kept, because one lost disk would lose the internal topics.
+const LEGACY_REPLICATION: [&str; 3] =
+    ["offsetsTopicReplicationFactor", "transactionStateLogMinIsr", "transactionStateLogReplicationFactor"];
 
 /// `sources` has the values of each pool.
 pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Cluster) {
@@ -257,6 +257,11 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
         // An empty value also replaces the chart's default.
         if source.exists() {
             return configured.as_deref().map(property);
+        }
+
+        if LEGACY_REPLICATION.contains(&name) {
+            source.report_changed(&format!("{key} follows the number of brokers, instead of the chart's 1"));
+            return None;
         }
 
         let (_, default) = LEGACY_DEFAULTS

@@ -51,7 +51,7 @@ broker:
 fn mtls_in_an_old_chart_also_covers_its_tls_listener() {
     let values = "auth: {clientProtocol: mtls, externalClientProtocol: tls}\nexternalAccess: {enabled: true}";
     check(&converted(values), "/0/spec/listeners/1/authentication", "{type: tls}");
-    check(&converted(&values.replace("mtls", "tls")), "/0/spec/listeners/1/authentication", "null");
+    check(&converted(&values.replace("mtls", "tls")), "/0/spec/listeners/1/authentication", "{type: none}");
 }
 
 #[test]

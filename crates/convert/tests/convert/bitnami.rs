@@ -34,11 +34,7 @@ fn values_are_found_under_an_umbrella_chart() {
 #[test]
 fn properties_follow_the_precedence_of_the_chart() {
     let conversion = converted(UMBRELLA);
-    check(
-        &conversion,
-        "/0/spec/config",
-        "{log.retention.hours: 720, auto.create.topics.enable: false, default.replication.factor: 1}",
-    );
+    check(&conversion, "/0/spec/config", "{log.retention.hours: 720, auto.create.topics.enable: false}");
     check(&conversion, "/0/spec/nodePools/1/config", "{num.replica.fetchers: 2}");
 }
 
@@ -132,12 +128,31 @@ fn unused_security_settings_do_not_require_allow_drop() {
 fn old_defaults_need_the_chart_version() {
     let values = "replicaCount: 2\nlogSegmentBytes: _2000000\nauth: {clientProtocol: sasl_tls}";
     let conversion = converted(values);
-    check(&conversion, "/0/spec/config", "{log.segment.bytes: 2000000, default.replication.factor: 1}");
+    check(&conversion, "/0/spec/config", "{log.segment.bytes: 2000000}");
     check(&conversion, "/0/spec/listeners/0/tls", "true");
     assert!(has_finding(&conversion, Outcome::Changed, "logRetentionBytes"));
     let conversion = converted_with(values, &Options { chart_version: Some(20), ..Options::default() });
     check(&conversion, "/0/spec/config/log.retention.bytes", "1073741824");
     check(&conversion, "/0/spec/nodePools/1/roles", "[controller]");
+}
+
+#[test]
+fn the_replication_of_1_that_a_chart_defaults_to_is_left_out() {
+    let values = "replicaCount: 3\nprovisioning: {enabled: true, topics: [{name: a}]}";
+    let conversion = converted_with(values, &chart(20));
+    for key in [
+        "default.replication.factor",
+        "offsets.topic.replication.factor",
+        "transaction.state.log.min.isr",
+        "transaction.state.log.replication.factor",
+    ] {
+        check(&conversion, &format!("/0/spec/config/{key}"), "null");
+        assert!(conversion.report().contains(key), "{}", conversion.report());
+    }
+    check(&conversion, "/1/spec", "{cluster: kafka, partitions: 1, deletionPolicy: Retain}");
+
+    let chosen = converted_with(&format!("{values}\noffsetsTopicReplicationFactor: 1"), &chart(20));
+    check(&chosen, "/0/spec/config/offsets.topic.replication.factor", "1");
 }
 
 #[test]

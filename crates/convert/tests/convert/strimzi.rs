@@ -31,9 +31,12 @@ spec:
       - {{name: edge, port: 9094, type: loadbalancer, tls: false, configuration: {{class: a/b, {settings}}}}}"
     ));
 
-    let expected =
-        format!("{{name: edge, port: 9094, type: loadbalancer, loadBalancerClass: a/b, {settings}}}");
+    let expected = format!(
+        "{{name: edge, port: 9094, type: loadbalancer, tls: false, authentication: {{type: none}},
+          loadBalancerClass: a/b, {settings}}}"
+    );
     check(&conversion, "/0/spec/listeners/0", &expected);
+    assert!(conversion.report().contains("the external listener edge has no authentication"));
 }
 
 #[test]
@@ -157,9 +160,13 @@ fn properties_that_strimzi_ignores_stay_without_effect() {
 }
 
 #[test]
-fn replication_keeps_the_defaults_of_the_source() {
+fn replication_gets_the_defaults_of_the_operator_and_is_limited_to_the_brokers() {
     let conversion = converted(&ZOOKEEPER.replace("replicas: 1", "replicas: 3"));
-    check(&conversion, "/0/spec/config", "{default.replication.factor: 1, min.insync.replicas: 1}");
+    check(&conversion, "/0/spec/config", "null");
+    for change in ["default.replication.factor defaults to 3", "min.insync.replicas defaults to 2"] {
+        assert!(conversion.report().contains(change), "{}", conversion.report());
+    }
+
     let conversion = converted(&SECURED.replace("replicas: 2,", "replicas: 3,"));
     check(&conversion, "/1/spec/replicas", "2");
     assert!(conversion.report().contains("lowered from 3 to 2"));

@@ -116,3 +116,13 @@ fn static_preallocation_is_dropped_and_dynamic_is_rejected() {
     broker.effective_config.dynamic.insert(KEY.to_owned(), "true".to_owned());
     assert!(run(&[broker]).1.blockers.first().unwrap().starts_with("log.preallocate is set"));
 }
+
+#[test]
+fn the_effective_replication_of_the_source_is_kept() {
+    let mut broker = node("broker", &[]);
+    let keys = ["default.replication.factor", "min.insync.replicas"];
+    broker.effective_config.all.extend(keys.map(|key| (key.to_owned(), "1".to_owned())));
+
+    let (spec, _) = run(&[broker]);
+    assert_eq!(json!(spec.config), json!({"default.replication.factor": "1", "min.insync.replicas": "1"}));
+}

@@ -96,7 +96,7 @@ def test_records_are_produced_and_consumed_and_a_group_is_reset(ottla):
     assert ["orders", "2", "2"] in rows(ottla("topics"))
     assert len(kube.get("configmap", f"{NAME}.kubectl")["data"]) == 2, "the CA and a short-lived certificate"
     assert "certificate.ottla.dev" not in json.dumps(kube.get("kafkacluster", NAME)["metadata"].get("annotations"))
-    ottla("produce", "orders", "--key-separator=:", stdin="ada:tea\nbob:milk\n")
+    ottla("produce", "orders", "--key-separator=:", stdin="\ufeffada:tea\r\nbob:milk\r\n\r\n")  # as saved on Windows
     between = time.strftime("%FT%TZ", time.gmtime(time.time() + 1))
     time.sleep(1)
     ottla("produce", "orders", "--key-separator=:", stdin="ada:cake\n")

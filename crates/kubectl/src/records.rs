@@ -1,10 +1,11 @@
 //! `kubectl ottla tail` and `produce`.
 
-use std::io::BufRead as _;
+use std::io::{self, BufRead, IsTerminal as _, Write};
+use std::process::Stdio;
 use std::str::FromStr;
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use jiff::{Span, Timestamp, Zoned};
 use regex::Regex;
 use serde::Deserialize;
@@ -157,6 +158,7 @@ impl Produce {
         tunnel.run_tool::<Topic>("topics", &["--describe", &topic])?;
 
         let mut producer = tunnel.tool("console-producer", &[&topic, "--sync"])?;
+        let has_keys = self.key_separator.is_some();
         if let Some(separator) = self.key_separator {
             producer.args([
                 "--reader-property=parse.key=true",
@@ -164,14 +166,56 @@ impl Produce {
             ]);
         }
 
-        ensure!(producer.status()?.success(), "failed to send some lines; see the producer's errors above");
-        Ok(())
+        // The producer shows its prompt only if it reads the terminal itself.
+        let input = if io::stdin().is_terminal() { Stdio::inherit() } else { Stdio::piped() };
+        let mut producer = producer.stdin(input).spawn()?;
+        // In a thread, so that a failed producer ends the command without more input.
+        let start_copy = |pipe| std::thread::spawn(move || copy_lines(io::stdin().lock(), pipe, has_keys));
+        let copy = producer.stdin.take().map(start_copy);
+
+        ensure!(producer.wait()?.success(), "failed to send some lines; see the producer's errors above");
+        let Some(copy) = copy else { return Ok(()) };
+        let copied = copy.join().map_err(|_| anyhow!("failed to read standard input"))?;
+        copied.context("failed to send all of standard input")
     }
+}
+
+/// Copies `input` without its byte order mark and, if lines must have keys, without its trailing blank lines.
+/// Kafka's console producer takes both for data. Other blank lines stay, so that errors name the right line.
+fn copy_lines(input: impl BufRead, mut output: impl Write, has_keys: bool) -> io::Result<()> {
+    let mut pending = Vec::new();
+    for (index, line) in input.split(b'\n').enumerate() {
+        let line = line?;
+        let line = line.strip_prefix("\u{feff}".as_bytes()).filter(|_| index == 0).unwrap_or(&line);
+
+        pending.extend_from_slice(line);
+        pending.push(b'\n');
+        if !has_keys || !matches!(line, b"" | b"\r") {
+            output.write_all(&pending)?;
+            pending.clear();
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_byte_order_mark_and_trailing_blank_lines_are_not_sent_as_keys() {
+        for (input, has_keys, expected) in [
+            ("\u{feff}ada:tea\r\nbob:milk\r\n\r\n", true, "ada:tea\r\nbob:milk\r\n"),
+            ("ada:tea\n\n\n", true, "ada:tea\n"),
+            ("ada:tea\n\nbob:milk", true, "ada:tea\n\nbob:milk\n"),
+            ("\u{feff}tea\n\u{feff}milk\n\n", false, "tea\n\u{feff}milk\n\n"),
+            ("", false, ""),
+        ] {
+            let mut output = Vec::new();
+            copy_lines(input.as_bytes(), &mut output, has_keys).unwrap();
+            assert_eq!(String::from_utf8(output).unwrap(), expected);
+        }
+    }
 
     #[test]
     fn parses_durations_timestamps_and_keywords() {

@@ -155,6 +155,25 @@ def test_a_lost_ca_is_replaced_without_a_restart(certified, tmp_path, report):
     assert runs() == before
 
 
+def test_the_previous_ca_is_rejected_after_a_requested_rotation(certified, tmp_path, report):
+    before, old = runs(), secret(f"{NAME}-admin-operator")
+
+    def accepts_old(node):
+        try:
+            return bool(ask(node, identity(tmp_path, old, secret(f"{NAME}-cluster-ca-cert")["ca.crt"])))
+        except OSError, http.client.HTTPException:
+            return False
+
+    def is_retired():
+        return not any(map(accepts_old, NODES)) and all(served(node, tmp_path) for node in NODES)
+
+    assert all(map(accepts_old, NODES))
+    kube.patch(NAME, security={"clusterCa": {"generation": 1}})
+    report(f"the previous CA is rejected after {kube.until('the retirement', is_retired, 240)[1]:.0f} s")
+    assert old["ca.crt"] in secret(f"{NAME}-cluster-ca-cert")["ca.crt"], "the clients' truststore keeps it"
+    assert runs() == before
+
+
 def test_a_node_is_restarted_when_the_active_controller_permits_it(certified):
     def asked():
         log = kube.run(*kube.command("logs", "deployment/ottla", "--tail=-1", namespace="ottla-system"))

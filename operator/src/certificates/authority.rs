@@ -4,6 +4,10 @@
 //! A new CA starts signing once all nodes trust it and clients will accept it. Applications load their
 //! truststores at startup, so either the previous CA cross-signs the new one, or the new one waits until most
 //! applications have restarted. The previous CA stays trusted until it expires or the spec distrusts it.
+//!
+//! A certificate of the cluster CA has full access, and a rotation is often requested because the key was
+//! exposed. The previous cluster CA is therefore retired as soon as no node needs it: nodes and the operator
+//! stop trusting it, and only the clients' truststore keeps it.
 
 pub use super::signer::Signer;
 use super::{BACKDATE_SECONDS, CertificateInfo, DAY, IssueError, add_seconds, bytes, split_bundle, text};
@@ -23,8 +27,18 @@ const MAX_CROSS_CERTIFICATES: usize = 3;
 
 const KEY: &str = "ca.key";
 /// The optional keys of a CA's Secret, in the order used by [`CertificateAuthority::data`].
-pub const OPTIONAL_KEYS: [&str; 8] =
-    ["next.crt", "next.key", "old.crt", "cross.crt", "parents.crt", CA_ORIGIN_KEY, "asked-at", "revoked"];
+pub const OPTIONAL_KEYS: [&str; 10] = [
+    "next.crt",
+    "next.key",
+    "old.crt",
+    "cross.crt",
+    "parents.crt",
+    "retired.crt",
+    CA_ORIGIN_KEY,
+    "asked-at",
+    "revoked",
+    "retiring",
+];
 /// The origin of a user-provided CA.
 const USER_PROVIDED: &str = "given";
 /// The origin of a CA from Strimzi. It cannot cross-sign a successor, so it is renewed with its own key.
@@ -50,6 +64,10 @@ pub struct CertificateAuthority {
     /// Whether `trustFormer: false` has taken effect. If that setting stays in the spec, it does not apply to
     /// later automatic renewals.
     pub has_revoked: bool,
+    /// Those of `previous_cas` that nodes and the operator no longer trust, as PEM.
+    pub retired_cas: String,
+    /// Whether the previous CAs are to be retired once all nodes have certificates of the current one.
+    pub is_retiring: bool,
 }
 
 /// The desired state of a CA, and whether the nodes are ready for the next step of a rotation.
@@ -117,6 +135,8 @@ pub enum CaStep {
     Promote,
     /// Remove previous CAs that have expired or that the spec distrusts.
     RemoveOld,
+    /// Stop admitting nodes by the previous CAs.
+    Retire,
 }
 
 impl CaStep {
@@ -128,6 +148,7 @@ impl CaStep {
             Self::AddNext => "add a new CA, which is trusted but does not sign yet",
             Self::Promote => "start signing with the new CA",
             Self::RemoveOld => "stop trusting a previous CA",
+            Self::Retire => "stop admitting nodes by a previous CA",
         }
     }
 }
@@ -172,6 +193,7 @@ pub fn next_ca_step(authority: Option<&CertificateAuthority>, desired: &DesiredC
         }
         _ if has_expired(&authority.previous_cas) || has_expired(&authority.cross_chain) => CaStep::RemoveOld,
         _ if desired.distrusts_previous(authority) && !authority.previous_cas.is_empty() => CaStep::RemoveOld,
+        _ if authority.is_retiring && desired.nodes_up_to_date => CaStep::Retire,
         _ => CaStep::Keep,
     }
 }
@@ -223,7 +245,16 @@ pub fn apply_ca_step(
                 ..authority
             }
         }
-        (CaStep::Promote, Some(authority)) => authority.promoted(now),
+        (CaStep::Promote, Some(authority)) => {
+            let is_requested = authority.requested_at.is_some();
+            let is_retiring = authority.is_retiring || (is_requested && !desired.is_clients_ca);
+            CertificateAuthority { is_retiring, ..authority.promoted(now) }
+        }
+        (CaStep::Retire, Some(authority)) => CertificateAuthority {
+            retired_cas: authority.previous_cas.clone(),
+            is_retiring: false,
+            ..authority
+        },
         (CaStep::RemoveOld, Some(authority)) => {
             let previous_cas = if desired.distrusts_previous(&authority) {
                 String::new()
@@ -231,7 +262,10 @@ pub fn apply_ca_step(
                 unexpired(&authority.previous_cas, now)
             };
             let cross = split_bundle(&authority.cross_chain).take_while(|(_, info)| now < info.not_after);
+            let removed = without(&authority.previous_cas, &previous_cas);
             CertificateAuthority {
+                retired_cas: without(&authority.retired_cas, &removed),
+                is_retiring: authority.is_retiring && !previous_cas.is_empty(),
                 previous_cas,
                 cross_chain: cross.map(|(pem, _)| pem).collect(),
                 ..authority
@@ -255,6 +289,12 @@ fn unexpired(pem: &str, now: Timestamp) -> String {
     )
 }
 
+/// The certificates of a PEM bundle that are not in `removed`.
+pub fn without(pem: &str, removed: &str) -> String {
+    let removed: Vec<_> = split_bundle(removed).map(|(certificate, _)| certificate).collect();
+    split_bundle(pem).map(|(certificate, _)| certificate).filter(|it| !removed.contains(it)).collect()
+}
+
 impl CertificateAuthority {
     /// A CA without a predecessor or successor.
     pub fn new(current: Signer) -> Self {
@@ -268,6 +308,8 @@ impl CertificateAuthority {
             origin,
             requested_at,
             has_revoked: false,
+            retired_cas: String::new(),
+            is_retiring: false,
         }
     }
 
@@ -283,8 +325,18 @@ impl CertificateAuthority {
     /// Reads a CA from its Secret. `None` if there is no matching certificate and key.
     pub fn read(secret: &Secret) -> Option<Self> {
         let current = Signer::read(text(secret, names::CA_FILE)?, text(secret, KEY)?)?;
-        let [next, key, previous_cas, cross_chain, issuer_chain, origin, requested_at, revoked] =
-            OPTIONAL_KEYS.map(|key| text(secret, key).unwrap_or_default().to_owned());
+        let [
+            next,
+            key,
+            previous_cas,
+            cross_chain,
+            issuer_chain,
+            retired_cas,
+            origin,
+            requested_at,
+            revoked,
+            retiring,
+        ] = OPTIONAL_KEYS.map(|key| text(secret, key).unwrap_or_default().to_owned());
         Some(Self {
             current,
             next: Signer::read(&next, &key),
@@ -294,6 +346,8 @@ impl CertificateAuthority {
             origin,
             requested_at: requested_at.parse().ok(),
             has_revoked: !revoked.is_empty(),
+            retired_cas,
+            is_retiring: !retiring.is_empty(),
         })
     }
 
@@ -302,7 +356,7 @@ impl CertificateAuthority {
         let has =
             |key: &str| secret.data.iter().any(|data| data.get(key).is_some_and(|value| !value.0.is_empty()));
         let part = |key| text(secret, key).unwrap_or_default();
-        let [next, next_key, old, cross, parents, ..] = OPTIONAL_KEYS;
+        let [next, next_key, old, cross, parents, retired, ..] = OPTIONAL_KEYS;
 
         let rotation = (has(next) || has(next_key)).then_some((next, next_key));
         for (certificate, key) in [(names::CA_FILE, KEY)].into_iter().chain(rotation) {
@@ -315,7 +369,8 @@ impl CertificateAuthority {
         }
 
         let is_valid = |pem: &str| split_bundle(pem).count() == pem.matches("-----BEGIN").count().max(1);
-        let bundle = [old, cross, parents].into_iter().find(|key| has(key) && !is_valid(part(key)))?;
+        let bundle =
+            [old, cross, parents, retired].into_iter().find(|key| has(key) && !is_valid(part(key)))?;
         Some(format!("{bundle} is not a list of PEM certificates"))
     }
 
@@ -323,7 +378,7 @@ impl CertificateAuthority {
     pub fn data(&self) -> BTreeMap<String, ByteString> {
         let (next, key) = self.next.as_ref().map_or(("", ""), |signer| (&signer.certificate, &signer.key));
         let requested_at = self.requested_at.map(|time| time.to_string()).unwrap_or_default();
-        let revoked = if self.has_revoked { "true" } else { "" };
+        let flag = |is_set| if is_set { "true" } else { "" };
 
         let optional = [
             next,
@@ -331,9 +386,11 @@ impl CertificateAuthority {
             &self.previous_cas,
             &self.cross_chain,
             &self.issuer_chain,
+            &self.retired_cas,
             &self.origin,
             &requested_at,
-            revoked,
+            flag(self.has_revoked),
+            flag(self.is_retiring),
         ];
         let optional = OPTIONAL_KEYS.into_iter().zip(optional).filter(|(_, value)| !value.is_empty());
         let required = [(names::CA_FILE, &*self.current.certificate), (KEY, &self.current.key)];
@@ -344,6 +401,14 @@ impl CertificateAuthority {
     pub fn trust_bundle(&self) -> String {
         let next = self.next.as_ref().map_or("", |next| next.certificate.as_str());
         format!("{}{next}{}", self.current.certificate, self.previous_cas)
+    }
+
+    /// The CAs whose certificates count as those of nodes, as PEM: the trust bundle without the retired CAs.
+    pub fn node_trust_bundle(&self) -> String {
+        if self.retired_cas.is_empty() {
+            return self.trust_bundle();
+        }
+        Self { previous_cas: without(&self.previous_cas, &self.retired_cas), ..self.clone() }.trust_bundle()
     }
 
     /// The chain that a broker sends after its own certificate, as PEM: the cross-certificates, then the
@@ -406,7 +471,9 @@ impl CertificateAuthority {
     fn promoted(mut self, now: Timestamp) -> Self {
         let Some(next) = self.next.take() else { return self };
         let cross_chain = self.cross_certificates(&next, now).unwrap_or_default();
+        // A user-provided CA can be retired and come back, and nodes still have its certificates.
+        let retired_cas = without(&self.retired_cas, &self.current.certificate);
         let previous_cas = unexpired(&(self.current.certificate + &self.previous_cas), now);
-        Self { current: next, previous_cas, cross_chain, requested_at: None, ..self }
+        Self { current: next, previous_cas, retired_cas, cross_chain, requested_at: None, ..self }
     }
 }

@@ -98,7 +98,7 @@ pub struct CaSpec {
 
     /// Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations
     /// that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they
-    /// expire.
+    /// expire. Either way, nodes stop trusting the previous cluster CA after a rotation that you request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust_former: Option<bool>,
 }
@@ -184,6 +184,6 @@ pub struct CaStatus {
     /// Time at which the next CA starts signing, once all nodes trust it. Unset if no rotation is pending.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_signs_at: Option<Time>,
-    /// Whether previous CAs are still trusted.
+    /// Whether previous CAs are still trusted. For the cluster CA, this describes the clients' truststore.
     pub trusts_former: bool,
 }

@@ -3,11 +3,12 @@
 use super::renewal::{Generators, Renewal, RenewalInputs, common_secrets, operator_certificate_spec};
 use crate::certificates::{
     CertificateAuthority, IssueError,
-    authority::{self, CaStep, DesiredCa},
+    authority::{self, CaStep, DesiredCa, without},
     split_bundle, text,
     user_provided::{self, UnusableSecret},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
 use ottla_api::{
     cluster::{CaSpec, CaStatus},
     names,
@@ -107,7 +108,7 @@ impl RenewalInputs<'_> {
             spec,
             user_provided: provided,
             is_clients_ca: role.is_clients_ca,
-            nodes_up_to_date: self.nodes_up_to_date,
+            nodes_up_to_date: self.nodes_up_to_date && (role.is_clients_ca || !self.has_leaving_nodes()),
         };
 
         let step = authority::next_ca_step(before.as_ref(), &desired, self.now);
@@ -155,9 +156,16 @@ impl RenewalInputs<'_> {
         Ok(updated_ca)
     }
 
+    /// Nodes that have left the spec run until their partitions have moved, and get no new certificates. A
+    /// change of the cluster CA would cut them off.
+    fn has_leaving_nodes(&self) -> bool {
+        let is_in_spec = |name: String| self.cluster.nodes.iter().any(|node| node.name == name);
+        !self.observed.stateful_sets.iter().all(|set| is_in_spec(set.name_any()))
+    }
+
     /// Detects a CA Secret that was replaced externally, by comparing it with the nodes' Secrets. An older
     /// copy is accepted, because that is how a lost CA is restored. The CA in use then stays trusted, and a
-    /// previously revoked CA stays untrusted.
+    /// previously revoked or retired CA stays so.
     fn handle_replaced_secret(
         &self,
         role: &CaRole<'_>,
@@ -184,18 +192,30 @@ impl RenewalInputs<'_> {
                 .push(format!("Secret {secret} was replaced by {replacement}: {CA_REPLACED_NOTICE}"));
             stored.previous_cas.push_str(if is_older { pem } else { "" });
         } else if in_use.iter().all(|(ca, _)| *ca == stored.current.certificate) {
-            let all = split_bundle(&stored.previous_cas).map(|(ca, _)| ca);
-            let (still_trusted, revoked): (Vec<_>, Vec<_>) =
-                all.partition(|pem| bundles.iter().any(|all| all.contains(pem)));
-            if !revoked.is_empty() {
+            let distrusted = without(&stored.previous_cas, &bundles.concat());
+            let revoked = match role.is_clients_ca {
+                true => distrusted.clone(),
+                false => without(&distrusted, self.cas_for_clients(&stored)),
+            };
+            let retired_since = without(&distrusted, &(revoked.clone() + &stored.retired_cas));
+            if !revoked.is_empty() || !retired_since.is_empty() {
                 renewal.notices.push(format!(
                     "Secret {secret} was replaced by an older copy, which still lists a previous CA that is \
                      no longer trusted; that CA stays untrusted"
                 ));
-                stored.previous_cas = still_trusted.concat();
+                stored.previous_cas = without(&stored.previous_cas, &revoked);
+                stored.retired_cas = without(&stored.retired_cas, &revoked) + &retired_since;
             }
         }
         stored
+    }
+
+    /// The clients' truststore, which tells a retired cluster CA from a revoked one. If that Secret is lost
+    /// or outdated, the CA's own list has to do.
+    fn cas_for_clients<'a>(&'a self, stored: &'a CertificateAuthority) -> &'a str {
+        let trust_secret = self.existing_secret(&names::trust_secret(&self.cluster.name));
+        let bundle = trust_secret.and_then(|secret| text(secret, names::CA_FILE));
+        bundle.filter(|bundle| bundle.contains(&stored.current.certificate)).unwrap_or(&stored.retired_cas)
     }
 
     /// The user-provided CA, if the spec names a usable one. Otherwise the stored CA stays in use. Fails if

@@ -79,7 +79,7 @@ async fn write_responses(
     let ca = secrets.iter().find(|secret| secret.name_any() == names::cluster_ca_secret(&key.name));
     let Some(ca) = ca.and_then(CertificateAuthority::read) else { return Ok(()) };
 
-    let mut data = BTreeMap::from([(names::CA_FILE.to_owned(), ca.trust_bundle())]);
+    let mut data = BTreeMap::from([(names::CA_FILE.to_owned(), ca.node_trust_bundle())]);
     for request in requests {
         let certificate =
             issued_certificates.remove(request.id).map_or_else(|| sign(request, &ca, &key.name), Ok)?;

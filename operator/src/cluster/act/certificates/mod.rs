@@ -43,6 +43,9 @@ use renewal::{Generators, Renewal, RenewalInputs};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
+const PREVIOUS_CA_ADMITS_NODES: &str = "spec.security.clusterCa: certificates of the previous CA still have \
+    full access, until every node is ready and uses the new CA, and no node is being removed";
+
 /// Reads the operator's TLS client identity from its Secret, if that is valid.
 pub fn identity(secret: &Secret) -> Option<Identity> {
     let part = |key| text(secret, key).unwrap_or_default().as_bytes();
@@ -66,7 +69,7 @@ pub struct Certificates {
     pub ca_statuses: Vec<CaStatus>,
     /// The nodes' reports on the Secrets that they have loaded. Normally empty for an unsecured cluster.
     pub reports: SecurityReports,
-    /// The spec references Secrets. They are not watched, so they must be polled.
+    /// The spec references Secrets, or a previous CA waits for the nodes. No watch reports either change.
     pub is_polled: bool,
     /// At least one node has not loaded the revocation list yet.
     pub is_revoking: bool,
@@ -86,7 +89,7 @@ pub async fn reconcile(
 ) -> Result<Certificates, WriteError> {
     let client = context.writer.client();
     let referenced = referenced_secrets(cluster);
-    let is_polled = !referenced.is_empty();
+    let has_references = !referenced.is_empty();
     let (existing, user_provided) = futures::try_join!(
         read_owned_secrets(client, cluster),
         read(client, &cluster.namespace, referenced)
@@ -119,6 +122,10 @@ pub async fn reconcile(
         trigger_secret_refresh(cluster, &renewal.node_fingerprints, observed, context).await?;
     }
     let is_revoking = revocations.report(cluster, &responses, &mut renewal.warnings);
+    if renewal.is_retiring_ca && reports.pending.is_empty() {
+        renewal.warnings.insert(PREVIOUS_CA_ADMITS_NODES.to_owned());
+    }
+    let is_polled = has_references || renewal.is_retiring_ca;
 
     let newest: BTreeMap<_, _> =
         existing.iter().chain(&renewal.secrets).map(|secret| (secret.name_any(), secret)).collect();

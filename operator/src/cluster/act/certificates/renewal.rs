@@ -70,6 +70,8 @@ pub struct Renewal {
     pub warnings: BTreeSet<String>,
     /// For the status.
     pub ca_statuses: Vec<CaStatus>,
+    /// A previous cluster CA still admits nodes after a requested rotation.
+    pub is_retiring_ca: bool,
 }
 
 impl Renewal {
@@ -106,6 +108,7 @@ impl RenewalInputs<'_> {
         let mut renewal = Renewal::default();
         let name = &self.cluster.name;
         let (cluster_ca, clients_ca) = self.reconcile_cas(rotation, generators, &mut renewal)?;
+        renewal.is_retiring_ca = cluster_ca.is_retiring;
         let files: Vec<_> = self
             .cluster
             .nodes
@@ -311,7 +314,7 @@ pub(super) fn tls_secret_data(signed: &CertificateWithKey, ca: &CertificateAutho
     let parts = [
         (names::CERTIFICATE_FILE, bytes(&signed.certificate)),
         (names::KEY_FILE, bytes(&signed.key)),
-        (names::CA_FILE, bytes(&ca.trust_bundle())),
+        (names::CA_FILE, bytes(&ca.node_trust_bundle())),
     ];
     parts.map(|(key, value)| (key.to_owned(), value)).into()
 }

@@ -52,8 +52,8 @@ pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Ide
 
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let signed = operator_certificate_spec().issue(&authority, now, &key).ok()?;
-    Identity::read(signed.certificate.as_bytes(), signed.key.as_bytes(), authority.trust_bundle().as_bytes())
-        .ok()
+    let trusted = authority.node_trust_bundle();
+    Identity::read(signed.certificate.as_bytes(), signed.key.as_bytes(), trusted.as_bytes()).ok()
 }
 
 /// Renews the certificates that are due, with their names and the nodes' security settings unchanged, and

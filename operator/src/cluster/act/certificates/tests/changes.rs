@@ -3,10 +3,10 @@
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, IsCa};
 
-const IS_CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
+pub(super) const IS_CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
 /// A user-provided Secret named "mine", whose PEM has a BOM and CRLF line endings, as if saved on Windows.
-fn user_secret(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
+pub(super) fn user_secret(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     let key = KeyPair::generate().unwrap();
     (params.is_ca, params.not_after) = (is_ca, rcgen::date_time_ymd(last_year, 1, 1));
@@ -17,13 +17,13 @@ fn user_secret(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
 }
 
 impl CertificateFixture {
-    fn set_security(&mut self, security: Value) -> Renewal {
+    pub(super) fn set_security(&mut self, security: Value) -> Renewal {
         self.cluster = cluster_with(2, |spec| spec["security"] = security);
         self.reconcile()
     }
 
     /// Reconciles after all nodes have loaded their Secrets, and checks that mutual trust is never broken.
-    fn reconcile_after_reload(&mut self) {
+    pub(super) fn reconcile_after_reload(&mut self) {
         let earlier = self.secrets.clone();
         self.nodes_up_to_date = true;
         self.reconcile();
@@ -31,7 +31,7 @@ impl CertificateFixture {
         self.assert_mutual_trust(&earlier);
     }
 
-    fn is_trusted_by(&mut self, trusted: &str) -> bool {
+    pub(super) fn is_trusted_by(&mut self, trusted: &str) -> bool {
         let at = UnixTime::since_unix_epoch(self.now.as_duration().unsigned_abs());
         let key_store = self.text(NODE, names::KEY_STORE_FILE);
         Identity::read(key_store.as_bytes(), key_store.as_bytes(), trusted.as_bytes())

@@ -1,5 +1,6 @@
 mod changes;
 mod restore;
+mod retirement;
 mod revoked;
 
 use super::*;
@@ -17,6 +18,7 @@ use serde_json::Value;
 /// A simulated cluster with its Secrets and a clock.
 struct CertificateFixture {
     cluster: ValidatedCluster,
+    observed: Observed,
     secrets: Vec<Secret>,
     user_provided: Vec<Secret>,
     nodes_up_to_date: bool,
@@ -42,6 +44,7 @@ impl CertificateFixture {
         let now = Timestamp::from_second(1_790_000_000).unwrap();
         let mut fixture = Self {
             cluster: cluster_of(2),
+            observed: Observed::default(),
             secrets: Vec::new(),
             user_provided: Vec::new(),
             nodes_up_to_date: false,
@@ -65,11 +68,10 @@ impl CertificateFixture {
         };
         let mut generators = Generators { key: &mut key, password: &mut || "secret".to_owned() };
         let addresses = Addresses::default();
-        let observed = Observed::default();
         let inputs = RenewalInputs {
             cluster: &self.cluster,
             addresses: &addresses,
-            observed: &observed,
+            observed: &self.observed,
             existing: &self.secrets,
             user_provided: &self.user_provided,
             nodes_up_to_date: self.nodes_up_to_date,
@@ -251,6 +253,7 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
             ("next.crt", &other.certificate, "next.key"),
             ("next.key", &other.key, "next.crt"),
             ("old.crt", truncated, "old.crt"),
+            ("retired.crt", truncated, "retired.crt"),
         ] {
             let mut fixture = CertificateFixture::new();
             let intact = fixture.secret(name).clone();

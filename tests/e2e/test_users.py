@@ -16,6 +16,7 @@ LISTENERS = [
     {"name": "passwords", "port": 9092, "type": "internal", "tls": True, "authentication": {"type": "scram-sha-512"}},
     {"name": "certificates", "port": 9093, "type": "internal", "tls": True, "authentication": {"type": "tls"}},
 ]
+AUTHORIZATION = {"type": "simple", "superUsers": ["CN=root"]}
 
 
 def acls(*operations):
@@ -74,16 +75,15 @@ def tool(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def guarded():
-    """A cluster in which everybody who gets in may do everything at first."""
+    """A cluster that enforces ACLs, with the super user root."""
     with kube.shared(NAME):
-        kube.apply(kube.cluster(NAME, listeners=LISTENERS))
+        kube.apply(kube.cluster(NAME, listeners=LISTENERS, authorization=AUTHORIZATION))
         kube.until_ready("kafkacluster", NAME, 240)
         yield
 
 
-def close():
-    """From now on everybody may do what entries allow, and root everything."""
-    kube.patch(NAME, authorization={"type": "simple", "superUsers": ["CN=root"]})
+def set_authorization(authorization):
+    kube.patch(NAME, authorization=authorization)
     kube.until_settled(NAME, 120)
 
 
@@ -115,16 +115,37 @@ def test_users_authenticate_with_their_secrets(users, tool):
     for user in ("ada", "bob"):
         assert TOPIC in tool(user, "TopicCommand", "--list").split()
 
-    # Whoever may do something has its entries before anybody is asked for them.
-    close()
     produce_as("ada", "two")
     assert consume("bob") == ["one", "two"]
     with pytest.raises(kube.Refused, match="uthorization failed"):
         produce_as("bob", "three")
 
 
+@pytest.mark.warns("AclsNotEnforced")
+def test_without_authorization_a_new_user_with_acls_gets_no_credentials(users):
+    def until_reason(user, reason):
+        kube.until(f"{user} is {reason}", lambda: kube.condition(kube.get("kafkauser", user)).get("reason") == reason, 120)
+        return kube.condition(kube.get("kafkauser", user))
+
+    set_authorization(None)
+    try:
+        kube.apply(kube.user("eve", NAME, authentication={"type": "scram-sha-512"}, authorization=acls("Read")))
+        refused = until_reason("eve", "AclsNotEnforced")
+        assert refused["status"] == "False" and "spec.authorization" in refused["message"]
+        assert secret("eve") is None
+
+        assert until_reason("ada", "AclsNotEnforced")["status"] == "True"
+        produce_as("ada", "two")
+    finally:
+        set_authorization(AUTHORIZATION)
+
+    until_reason("eve", "Ready")
+    assert consume("eve") == ["one", "two"]
+    with pytest.raises(kube.Refused, match="uthorization failed"):
+        produce_as("eve", "three")
+
+
 def test_unmanaged_acls_stay(users, tool):
-    close()
     entry = ("--allow-principal", "User:CN=bob", "--operation", "Write", "--topic", TOPIC)
     tool("root", "AclCommand", "--add", *entry)
     kube.apply(kube.user("bob", NAME, authentication={"type": "tls"}, authorization=acls("Read", "DescribeConfigs")))

@@ -66,7 +66,8 @@ pub struct KafkaUserSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authentication: Option<Authentication>,
 
-    /// ACLs of the user. They are enforced only if the KafkaCluster has `spec.authorization`.
+    /// ACLs of the user. They need `spec.authorization` in the KafkaCluster: without it, a new user with ACLs
+    /// gets no credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authorization: Option<Authorization>,
 

@@ -7,7 +7,7 @@
 //! Kafka, [`confirm`] waits for all brokers, and [`finalizer`] and [`status`] update the resources.
 //! [`revocation`] runs before all of them. [`controller`] schedules reconciliations. `tenants` admits and
 //! revokes the users of other namespaces. After a restore, `tenants::recovery` and `outdated` ensure that
-//! revoked access stays revoked.
+//! revoked access stays revoked. `enforcement` withholds first credentials if nothing enforces the ACLs.
 //!
 //! Passwords appear only in Secrets and in requests to Kafka. No type that holds one can be printed.
 
@@ -16,6 +16,7 @@ pub mod changes;
 pub mod confirm;
 pub mod controller;
 pub mod credentials;
+mod enforcement;
 pub mod finalizer;
 mod outdated;
 mod owners;

@@ -8,7 +8,7 @@ use super::{
         scram::Mechanism,
         secret::{self, UserCredential},
     },
-    finalizer, outdated,
+    enforcement, finalizer, outdated,
     reconcile::UserReconciler,
     revocation,
     work::{SecretCheck, UserTask},
@@ -154,6 +154,11 @@ async fn plan_credentials(
             "ClusterNotReady",
             "waiting for the brokers to apply new security settings",
         ));
+    }
+    if let Some(refusal) = enforcement::refusal(reconciler, task)
+        && !secrets.user_secret.as_ref().is_some_and(enforcement::holds_credentials)
+    {
+        return Err(refusal);
     }
 
     let data = match Mechanism::of(type_) {

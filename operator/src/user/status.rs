@@ -2,7 +2,7 @@
 //! afterward.
 
 use super::{
-    finalizer, outdated,
+    enforcement, finalizer, outdated,
     reconcile::{UserInput, UserReconcileError, UserReconciler},
     revocation,
     work::{CachedUser, UserAction, UserTask},
@@ -143,20 +143,18 @@ fn outcome(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Outcome {
                 "; {unmanaged_count} ACL(s) that this KafkaUser does not manage also apply, see status.otherAcls"
             );
         }
-
-        let lacks_authorizer =
-            reconciler.input.cluster.as_ref().is_some_and(|cluster| cluster.spec.authorization.is_none());
-        if lacks_authorizer && !task.plan.managed.acls.is_empty() {
-            message +=
-                &format!("; its ACLs are not enforced until KafkaCluster {cluster} has spec.authorization");
-        }
         if let Some(note) = early_expiry_warning(task, reconciler) {
             message += &format!("; {note}");
         }
         Outcome::ready(message)
     };
 
-    problem.cloned().or_else(|| outdated::outcome(task)).or_else(listener_problem).unwrap_or_else(ready)
+    problem
+        .cloned()
+        .or_else(|| outdated::outcome(task))
+        .or_else(listener_problem)
+        .or_else(|| enforcement::warning(reconciler, task.user))
+        .unwrap_or_else(ready)
 }
 
 /// Explains a certificate that expires with the clients CA, and so earlier than its spec requests.

@@ -4,6 +4,7 @@
 use super::{
     acl::{self, AclSet},
     credentials::{client_listeners::ClientListeners, scram::Mechanism},
+    enforcement::ACLS_NOT_ENFORCED,
     outdated,
     plan::{ExistingUsers, UserChanges, UserPlan, UserSettings, add_credentials, merge_managed, plan},
     reconcile::UserReconcileError,
@@ -194,7 +195,16 @@ impl CachedUser {
         }
 
         if let Some(restriction) = &self.restriction {
-            (desired.acls, desired.quotas) = (restriction.acls.clone(), restriction.quotas.clone());
+            // The restriction also has the deny ACLs and quotas that the cluster's owner set. If the resource
+            // adopted those, it would delete them once its spec is fixed.
+            let managed = &self.status.made;
+            let mut acls = restriction.acls.clone();
+            acls.retain(|entry| desired.acls.contains(entry) || managed.acls.contains(&acl::text(entry)));
+            let mut quotas = restriction.quotas.clone();
+            quotas.retain(|key, _| managed.quotas.iter().any(|managed_key| managed_key == key));
+
+            desired.acls = acls;
+            desired.quotas = quotas;
         }
     }
 
@@ -309,8 +319,10 @@ impl<'a> UserTask<'a> {
     pub fn next_secret_check(&self, now: Duration) -> Option<Duration> {
         self.credential_type()?;
         let recent = self.cached.last_check.as_ref().filter(|check| self.has_same_inputs(check));
-        let interval = |check: &SecretCheck| {
-            if check.problem.is_some() { REJECTION_BACKOFF } else { SECRET_CHECK_INTERVAL }
+        let interval = |check: &SecretCheck| match &check.problem {
+            // Unenforced ACLs can affect all users for good, and their end does not show in a Secret.
+            Some(problem) if problem.reason != ACLS_NOT_ENFORCED => REJECTION_BACKOFF,
+            _ => SECRET_CHECK_INTERVAL,
         };
         Some(recent.map_or(Duration::ZERO, |check| (check.at + interval(check)).saturating_sub(now)))
     }
@@ -388,9 +400,16 @@ impl<'a> UserTask<'a> {
         let not_after =
             self.not_after.map(|time| time.to_string()).or(previous.certificate_not_after.clone());
 
+        let generation = self.user.metadata.generation;
+        let mut conditions = outcome.conditions(&previous.conditions, generation, at);
+        if outcome.reason == ACLS_NOT_ENFORCED {
+            // The whole spec is applied. With an older generation, `kubectl wait` would never see `Ready`.
+            conditions.iter_mut().for_each(|condition| condition.observed_generation = generation);
+        }
+
         KafkaUserStatus {
-            observed_generation: self.user.metadata.generation,
-            conditions: outcome.conditions(&previous.conditions, self.user.metadata.generation, at),
+            observed_generation: generation,
+            conditions,
             username: Some(self.username.clone()),
             secret,
             certificate_not_after: not_after

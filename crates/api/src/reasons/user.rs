@@ -89,6 +89,13 @@ pub(super) const REASONS: &[Reason] = &[
         "Set this `authentication.type` on a listener of the `KafkaCluster`, or change the user's type to \
          match a listener.",
     ),
+    // The user has ACLs, but the cluster has no `spec.authorization` in effect. A new user gets no
+    // credentials. One that has credentials stays `Ready`, with full access.
+    Reason::new(
+        "AclsNotEnforced",
+        "Set `spec.authorization` on the `KafkaCluster`, in [permissive mode](enable-security.md) if it has \
+         clients. If full access is intended, remove the user's ACLs.",
+    ),
     // The user can authenticate, but its ACLs are missing. Brokers of an older release accept ACLs only if
     // the cluster has `spec.authorization`.
     Reason::new(

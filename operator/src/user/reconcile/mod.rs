@@ -6,7 +6,7 @@ use super::{
     changes,
     confirm::wait_for_propagation,
     credentials::client_listeners::{self, ClientListeners},
-    finalizer, outdated,
+    enforcement, finalizer, outdated,
     owners::{self, UserOwnership},
     plan::{ExistingUsers, UserSettings},
     removed::RemovedUsers,
@@ -480,6 +480,7 @@ impl UserReconciler<'_> {
                 ))
             })
             .collect();
+        enforcement::drop_outdated_refusals(self, &mut tasks);
         secret_sync::skip_unchanged(self, &mut tasks);
 
         let being_removed: BTreeSet<_> = tasks

@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     certificates::authority::{DesiredCa, apply_ca_step},
     clock,
-    fixtures::{cluster, context, user},
+    fixtures::{cluster, context, secured_cluster, user},
     user::credentials::{
         client_listeners::ClientListener,
         scram::Mechanism,
@@ -53,11 +53,13 @@ mod lost_responses;
 mod revocations;
 mod secret_checks;
 mod tombstones;
+mod unenforced_acls;
 
 /// The state of the mock API server and broker, and the requests that they received.
 struct Fixture {
     context: Context,
     signer: CertificateAuthority,
+    cluster: Mutex<KafkaCluster>,
     /// Objects by plural and name.
     objects: Mutex<BTreeMap<(String, String), Value>>,
     image: Mutex<MetadataImage>,
@@ -84,6 +86,7 @@ impl Fixture {
         let signer = apply_ca_step(None, &DesiredCa::default(), ("Clients", "demo"), clock::now(), &mut key);
         let fixture = Arc::new(Self {
             signer: signer.unwrap(),
+            cluster: Mutex::new(secured_cluster()),
             context: context(Client::new(service, "shop")),
             objects: Mutex::default(),
             image: Mutex::default(),
@@ -404,7 +407,7 @@ impl Fixture {
         let users = names.iter().map(|name| Arc::new(self.user(name))).collect();
         let input = UserInput {
             key: key_of_demo(),
-            cluster: Some(cluster(|_| {})),
+            cluster: Some(lock(&self.cluster).clone()),
             users,
             now: Duration::from_secs(at),
         };

@@ -2,7 +2,7 @@
 //! that lists its namespace and whose prefix matches the user name. Does no I/O.
 //!
 //! A user whose name has no grant is rejected, and loses any access that it had. A user that has access and
-//! then breaks another rule keeps the permitted part of that access, and its changes are not applied.
+//! then breaks another rule keeps the permitted part of that access. Its spec can then only narrow it.
 
 use super::{record::TenantUserRecord, revocation_budget::RevocationBudget};
 use crate::{
@@ -11,7 +11,8 @@ use crate::{
     ownership::{NoOwner, OwnerRecords},
     tenant::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
     user::{
-        acl, owners,
+        acl::{self, AclSet},
+        owners,
         plan::{self, ExistingUsers, UserSettings},
         revocation,
         work::Restriction,
@@ -225,9 +226,17 @@ impl UserAdmission<'_> {
             return AdmissionDecision::Rejected(Outcome::degraded(reason, message, false));
         }
 
-        let message = format!("{message}. Until then, changes to the user's ACLs and quotas are not applied");
-        let outcome = Outcome::degraded(reason, message, true);
-        current.acls.retain(|entry| entry.permission == acl::DENY || violation(entry).is_none());
+        let is_permitted = |entry: &AclEntry| violation(entry).is_none();
+        current.acls.retain(|entry| entry.permission == acl::DENY || is_permitted(entry));
+        // With allow.everyone.if.no.acl.found, deleting the last ACL of a resource would open it to all.
+        let effect = if self.grants.suspension.is_some() {
+            "changes to the user's ACLs and quotas are not applied"
+        } else {
+            narrow(&mut current.acls, &desired.acls, is_permitted);
+            "the user gets no new access and keeps its quotas, but loses the access that its spec withdraws"
+        };
+
+        let outcome = Outcome::degraded(reason, format!("{message}. Until then, {effect}"), true);
         AdmissionDecision::Restricted(Restriction { outcome, acls: current.acls, quotas: current.quotas })
     }
 
@@ -237,6 +246,13 @@ impl UserAdmission<'_> {
         let problem = acl_problem(entry, tenant, self.readers, has_acl)?;
         Some(format!("spec.authorization.acls: \"{}\" is not permitted: {problem}", acl::text(entry)))
     }
+}
+
+/// Applies the changes that withdraw access: removed allow ACLs, and new deny ACLs.
+fn narrow(current: &mut AclSet, desired: &AclSet, is_permitted: impl Fn(&AclEntry) -> bool) {
+    current.retain(|entry| entry.permission == acl::DENY || desired.contains(entry));
+    let denied = desired.iter().filter(|entry| entry.permission == acl::DENY && is_permitted(entry));
+    current.extend(denied.cloned());
 }
 
 /// Why a user of this tenant may not have the ACL. `has_acl` tells whether the user already has it in Kafka.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    fixtures::{TestRng, secured_cluster, tenant, tenant_resource},
+    fixtures::{TestRng, cluster, secured_cluster, tenant, tenant_resource},
     ownership::OwnedKind,
     user::tenants::record::RecordedUser,
 };
@@ -38,6 +38,7 @@ struct Fixture {
     record: TenantUserRecord,
     image: MetadataImage,
     revocation_list: RevocationList,
+    is_suspended: bool,
 }
 
 impl Fixture {
@@ -47,8 +48,9 @@ impl Fixture {
     }
 
     fn apply(&mut self, users: &[KafkaUser]) -> Vec<AdmissionDecision> {
+        let cluster = if self.is_suspended { cluster(|_| {}) } else { secured_cluster() };
         let admission = UserAdmission {
-            grants: &Grants::new(&secured_cluster(), self.tenants.clone(), &MetadataImage::default()),
+            grants: &Grants::new(&cluster, self.tenants.clone(), &MetadataImage::default()),
             reserved_names: ["red.monitor".to_owned()].into(),
             record: &self.record,
             cluster_uid: "restored",
@@ -171,8 +173,8 @@ fn forbidden_edit_is_ignored_and_removal_from_readers_deletes_only_that_acl() {
     assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &rules)]), ["+"]);
 
     let before = fixture.acls("red.app");
-    let wildcard = [with_acls("red", "red.app", &[rule("topic", "literal", "*", "All")])];
-    assert_eq!(fixture.reasons(&wildcard), ["+NotPermitted"]);
+    let with_wildcard = [&rules[..], &[rule("topic", "literal", "*", "All")]].concat();
+    assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &with_wildcard)]), ["+NotPermitted"]);
     assert_eq!(fixture.acls("red.app"), before);
 
     fixture.readers = Some(Readers::default());
@@ -181,6 +183,49 @@ fn forbidden_edit_is_ignored_and_removal_from_readers_deletes_only_that_acl() {
 
     fixture.readers = None;
     assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &rules)]), ["pending"]);
+}
+
+fn denied(name: &str) -> Value {
+    let mut rule = rule("topic", "literal", name, "Read");
+    rule["type"] = json!("deny");
+    rule
+}
+
+#[test]
+fn a_user_that_breaks_a_rule_can_only_lose_access() {
+    let allowed = |name| rule("topic", "literal", name, "Read");
+    let quota_limit = json!({"quotas": {"producerByteRate": 100}});
+    for (tenant_spec, forbidden, reason) in [
+        (json!({}), vec![allowed("*"), denied("blue.x")], "+NotPermitted"),
+        (quota_limit, Vec::new(), "+LimitExceeded"),
+    ] {
+        let mut fixture = Fixture::new(&json!({}));
+        let rules = [allowed("red.kept"), allowed("red.removed"), denied("red.old")];
+        assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &rules)]), ["+"]);
+
+        fixture.tenants[0] = tenant("red", 1, &tenant_spec);
+        let rules = [vec![allowed("red.kept"), allowed("red.added"), denied("red.new")], forbidden].concat();
+        assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &rules)]), [reason]);
+        assert_eq!(
+            fixture.acls("red.app"),
+            [
+                "deny Read topic literal * red.new",
+                "deny Read topic literal * red.old",
+                "allow Read topic literal * red.kept",
+            ]
+        );
+    }
+}
+
+#[test]
+fn no_acl_changes_while_the_cluster_does_not_enforce_acls() {
+    let mut fixture = Fixture::new(&json!({}));
+    fixture.apply(&[with_acls("red", "red.app", &[rule("topic", "literal", "red.a", "Read")])]);
+
+    fixture.is_suspended = true;
+    let edited = with_acls("red", "red.app", &[denied("red.b")]);
+    assert_eq!(fixture.reasons(&[edited]), [format!("+{NOT_ENFORCED}")]);
+    assert_eq!(fixture.acls("red.app"), ["allow Read topic literal * red.a"]);
 }
 
 #[test]

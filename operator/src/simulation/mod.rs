@@ -7,6 +7,7 @@
 //! A seed replays exactly, apart from key material. For that, the operator uses only biased `select!`s, takes
 //! its random numbers from [`crate::ids`], and never acts in the order of a hash map.
 
+mod access;
 mod admission;
 mod adoption;
 mod api;

@@ -41,7 +41,7 @@ fn simulate(replicas: usize, run: impl FnOnce(&mut ScenarioDriver, usize) -> Che
 }
 
 /// Kills the node, and leaves its pod in `ContainerCreating`.
-fn block_start(driver: &mut ScenarioDriver, node: usize) -> CheckResult {
+pub(super) fn block_start(driver: &mut ScenarioDriver, node: usize) -> CheckResult {
     let pod = key(PODS, &format!("{CLUSTER}-main-{node}-0"));
     let mut volumes = driver.harness.world.lock().kube.get(&pod).unwrap()["spec"]["volumes"].clone();
     volumes.as_array_mut().unwrap().retain(|volume| volume["configMap"].is_null());

@@ -537,3 +537,16 @@ fn only_changes_to_the_running_pod_change_its_digest() {
     assert_ne!(same, digest(&|s| s["config"]["num.partitions"] = json!(3)));
     assert_ne!(same, digest(&|s| s["nodePools"][0]["resources"] = json!({"limits": {"memory": "1Gi"}})));
 }
+
+#[test]
+fn a_stored_source_range_is_rendered_without_its_host_bits() {
+    let resource = cluster(|spec| {
+        spec["listeners"][1]["type"] = json!("loadbalancer");
+        spec["listeners"][1]["loadBalancerSourceRanges"] = json!(["10.1.2.3/16"]);
+    });
+    let observed = Observed::default();
+    let services = prerequisites(&validated(&resource, &observed).unwrap(), &observed).services;
+
+    let ranges = services.into_iter().filter_map(|service| service.spec?.load_balancer_source_ranges);
+    assert_eq!(ranges.flatten().collect::<Vec<_>>(), ["10.1.0.0/16"; 2]);
+}

@@ -115,7 +115,7 @@ mod tests {
 
         let mut command = Command::new("sh");
         command.arg("-c").arg(script).arg(file);
-        command.env("TMPDIR", home).env("CLASSPATH", "/own").env(POD_NAME, "worker");
+        command.env("TMPDIR", home).env("CLASSPATH", "/own").env(POD_NAME, "pod");
         let output = command.output().unwrap();
         assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
         String::from_utf8(output.stdout).unwrap().replace(home, "")

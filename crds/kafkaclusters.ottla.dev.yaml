@@ -359,7 +359,7 @@ spec:
                             - message: ipBlock.cidr must be a CIDR range such as 10.0.0.0/8
                               rule: isCIDR(self.cidr)
                             - message: 'ipBlock.except: each entry must be a CIDR range within cidr'
-                              rule: '!has(self.except) || !isCIDR(self.cidr) || self.except.all(e, isCIDR(e) && cidr(self.cidr).containsCIDR(cidr(e)))'
+                              rule: '!has(self.except) || !isCIDR(self.cidr) || self.except.all(e, isCIDR(e) && cidr(self.cidr).containsIP(cidr(e).ip()) && cidr(e).prefixLength() >= cidr(self.cidr).prefixLength())'
                           namespaceSelector:
                             description: Selects namespaces. `{}` selects all namespaces.
                             nullable: true
@@ -425,6 +425,10 @@ spec:
                       maxItems: 32
                       minItems: 1
                       type: array
+                      x-kubernetes-validations:
+                      - message: 'allowFrom[].ipBlock: a range must not have bits beyond its prefix length; instead of 10.1.2.3/16, write 10.1.0.0/16, or 10.1.2.3/32 for one address'
+                        optionalOldSelf: true
+                        rule: self.all(p, !has(p.ipBlock) || ((!isCIDR(p.ipBlock.cidr) || cidr(p.ipBlock.cidr) in [cidr(p.ipBlock.cidr).masked()]) && (!has(p.ipBlock.except) || p.ipBlock.except.all(e, (!isCIDR(e) || cidr(e) in [cidr(e).masked()]))))) || (oldSelf.hasValue() && self == oldSelf.value())
                     alternativeNames:
                       description: Additional subject alternative names (SANs) for the broker certificates, such as a DNS name of the bootstrap Service. Requires `tls`. Changes need no restart.
                       items: {maxLength: 253, pattern: "^(\\*\\.)?[0-9A-Za-z]([-0-9A-Za-z.:]*[0-9A-Za-z])?$", type: string}
@@ -432,7 +436,7 @@ spec:
                       minItems: 1
                       type: array
                     authentication:
-                      description: Enables client authentication. If unset, all clients connect as `User:ANONYMOUS`.
+                      description: 'Enables client authentication. Required for a new listener of type `nodeport`, `loadbalancer` or `gateway`. If unset, or with `type: none`, all clients connect as `User:ANONYMOUS`.'
                       nullable: true
                       properties:
                         mechanisms:
@@ -458,7 +462,7 @@ spec:
                           - message: 'spec.listeners[].authentication.oauth: set either jwksUrl, or introspectionUrl with clientSecret'
                             rule: has(self.jwksUrl) != has(self.introspectionUrl) && has(self.introspectionUrl) == has(self.clientSecret)
                         trustSecret: {description: "Name of a Secret with CA certificates in `ca.crt`. For type `tls`, they are trusted in addition to the clients CA. For type `oauth`, they replace the public CAs for verifying the identity provider.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
-                        type: {description: "`scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires `tls: true` on the listener.", enum: [scram-sha-512, scram-sha-256, tls, oauth, sasl], type: string}
+                        type: {description: "`scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires `tls: true` on the listener. `none` states that clients connect without authentication.", enum: [scram-sha-512, scram-sha-256, tls, oauth, sasl, none], type: string}
                       required: [type]
                       type: object
                       x-kubernetes-validations:
@@ -500,6 +504,10 @@ spec:
                       maxItems: 128
                       minItems: 1
                       type: array
+                      x-kubernetes-validations:
+                      - message: 'spec.listeners[].loadBalancerSourceRanges: each entry must be a CIDR range without bits beyond its prefix length, such as 10.1.0.0/16, or 10.1.2.3/32 for one address'
+                        optionalOldSelf: true
+                        rule: self.all(r, isCIDR(r) && cidr(r) in [cidr(r).masked()]) || (oldSelf.hasValue() && self == oldSelf.value())
                     metadata:
                       description: Labels and annotations for the listener's Services and TLSRoutes. Changes need no restart.
                       properties:
@@ -548,7 +556,7 @@ spec:
                       - message: spec.listeners[].preferredAddressTypes must not contain duplicates
                         rule: self.all(t, self.exists_one(o, o == t))
                     protocol: {default: PLAINTEXT, description: "Has no effect: `tls` and `authentication` determine the security protocol. Default: `PLAINTEXT`.", enum: [PLAINTEXT], type: string}
-                    tls: {description: "Enables TLS encryption. Broker certificates cover all advertised addresses. Clients find the CA certificate in the Secret `CLUSTER-cluster-ca-cert`. Default: `false`.", type: boolean}
+                    tls: {description: "Enables TLS encryption. Broker certificates cover all advertised addresses. Clients find the CA certificate in the Secret `CLUSTER-cluster-ca-cert`. Required for a new listener of type `nodeport`, `loadbalancer` or `gateway`. Default: `false`.", type: boolean}
                     type: {description: "How the listener is exposed. `internal` advertises each broker's Service DNS name. `cluster-ip`, `nodeport` and `loadbalancer` create a Service of that type for each broker, plus one for bootstrap. `gateway` adds a Gateway API TLSRoute to each Service of `cluster-ip`. `pod-ip` advertises pod IPs. Changing it causes a rolling restart.", enum: [internal, cluster-ip, gateway, nodeport, loadbalancer, pod-ip], type: string}
                   required: [name, port, type]
                   type: object
@@ -1240,7 +1248,7 @@ spec:
                       generation: {description: "Change this number to rotate the operator-generated CA, including its private key.", format: int64, minimum: 0.0, nullable: true, type: integer}
                       leadSeconds: {description: "For a rotation that you request, the seconds for which the new CA is trusted before it starts signing. Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.", format: int64, minimum: 0.0, nullable: true, type: integer}
                       secretName: {description: "Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only for this cluster. Default: the operator generates a CA.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
-                      trustFormer: {description: "Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire.", nullable: true, type: boolean}
+                      trustFormer: {description: "Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire. Either way, nodes stop trusting the previous cluster CA after a rotation that you request.", nullable: true, type: boolean}
                     type: object
                   clusterCa:
                     description: The cluster CA, which signs the certificates of the Kafka nodes.
@@ -1249,7 +1257,7 @@ spec:
                       generation: {description: "Change this number to rotate the operator-generated CA, including its private key.", format: int64, minimum: 0.0, nullable: true, type: integer}
                       leadSeconds: {description: "For a rotation that you request, the seconds for which the new CA is trusted before it starts signing. Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.", format: int64, minimum: 0.0, nullable: true, type: integer}
                       secretName: {description: "Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only for this cluster. Default: the operator generates a CA.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
-                      trustFormer: {description: "Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire.", nullable: true, type: boolean}
+                      trustFormer: {description: "Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire. Either way, nodes stop trusting the previous cluster CA after a rotation that you request.", nullable: true, type: boolean}
                     type: object
                   quietSeconds: {description: "Observation period of permissive mode, in seconds. Set it longer than the longest idle time of any client. Default: `3600`.", format: int64, maximum: 7776000.0, minimum: 5.0, nullable: true, type: integer}
                   target: {description: "How `tls`, `authentication` and `authorization` take effect when added to a running cluster. `trial` keeps them in permissive mode: clients that would be rejected are admitted and listed in `status.security`. `closed` starts in permissive mode and enforces each setting after `quietSeconds` without such a client. `open` returns all settings to permissive mode, including enforced ones. If unset, settings are enforced immediately.", enum: [open, trial, closed], nullable: true, type: string}
@@ -1266,7 +1274,7 @@ spec:
                 description: Safeguard against deleting many topics by accident.
                 nullable: true
                 properties:
-                  maxUnconfirmed: {description: "Maximum number of topics that are deleted at once without confirmation. If more KafkaTopics are deleted, their topics are kept, and the event `TopicDeletionHeld` gives the command to confirm. `0` requires confirmation for every deletion. Deleting all of a cluster's KafkaTopics at once always needs confirmation if there are several. Default: no limit.", format: int32, maximum: 1000000.0, minimum: 0.0, nullable: true, type: integer}
+                  maxUnconfirmed: {description: "Maximum number of KafkaTopics that can be deleted within a minute without confirmation. Above it, the topics that are not deleted yet are kept, and the event `TopicDeletionHeld` gives the command to confirm. `0` requires confirmation for every deletion. Deleting all of a cluster's KafkaTopics at once always needs confirmation if there are several. Default: 10.", format: int32, maximum: 1000000.0, minimum: 0.0, nullable: true, type: integer}
                 type: object
               version: {description: "Version of Ottla, not of Kafka, used as the tag of the broker image. Cannot be combined with `image`. Default: the operator's version. After an operator upgrade, brokers move to the new default when the spec next changes or `status.plan` is approved.", maxLength: 128, nullable: true, pattern: "^[A-Za-z0-9_][A-Za-z0-9_.-]*$", type: string}
             required: [listeners, nodePools]
@@ -1285,6 +1293,8 @@ spec:
             - message: spec.adoption cannot be added or removed; keep it in your manifest as kubectl ottla adopt wrote it
               rule: has(self.adoption) == has(oldSelf.adoption)
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of the Kafka cluster.
             nullable: true
             properties:
@@ -1384,7 +1394,7 @@ spec:
                 items:
                   description: Connection details for a listener.
                   properties:
-                    bootstrapServers: {description: "Value for the client property `bootstrap.servers`. Unset until the address is known.", nullable: true, type: string}
+                    bootstrapServers: {description: "Value for the client property `bootstrap.servers`. Unset until the address is known and a broker has the listener.", nullable: true, type: string}
                     name: {description: "Listener name.", type: string}
                     pending:
                       description: Reasons why clients cannot reach every broker yet, such as a load balancer without an address.
@@ -1434,7 +1444,29 @@ spec:
                 type: array
                 x-kubernetes-list-map-keys: [id]
                 x-kubernetes-list-type: map
-              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              observedGeneration: {description: "The `metadata.generation` that this status describes, or -1 until the operator has reported.", format: int64, nullable: true, type: integer}
+              oldListeners:
+                description: Listeners that were removed from the spec or got another port, and that brokers serve until they restart.
+                items:
+                  description: A listener as brokers serve it until they restart.
+                  properties:
+                    authentication: {description: "Its `authentication.type`. Unset if it has no authentication.", nullable: true, type: string}
+                    bootstrapServers: {description: "Value for the client property `bootstrap.servers`. Unset if its Services are deleted.", nullable: true, type: string}
+                    brokers:
+                      description: IDs of the brokers that still have it.
+                      items: {format: int32, type: integer}
+                      type: array
+                    mechanisms:
+                      description: Its `authentication.mechanisms`.
+                      items: {description: "A SASL mechanism that checks a password.", enum: [scram-sha-512, scram-sha-256, plain], type: string}
+                      type: array
+                    name: {description: "Listener name.", type: string}
+                    port: {description: "The port that these brokers bind.", format: int32, type: integer}
+                    tls: {description: "Whether it uses TLS.", type: boolean}
+                    type: {description: "Listener type.", enum: [internal, cluster-ip, gateway, nodeport, loadbalancer, pod-ip], type: string}
+                  required: [brokers, name, port, tls, type]
+                  type: object
+                type: array
               operator: {description: "Namespace and name of the Lease of the operator that manages this cluster. Unset if it is unmanaged.", nullable: true, type: string}
               plan:
                 description: Pending restarts and their causes. Unset if no node needs a restart.
@@ -1544,7 +1576,7 @@ spec:
                         name: {description: "`clusterCa` or `clientsCa`.", type: string}
                         nextSignsAt: {description: "Time at which the next CA starts signing, once all nodes trust it. Unset if no rotation is pending.", format: date-time, nullable: true, type: string}
                         notAfter: {description: "Expiry time of the CA that currently signs certificates.", format: date-time, type: string}
-                        trustsFormer: {description: "Whether previous CAs are still trusted.", type: boolean}
+                        trustsFormer: {description: "Whether previous CAs are still trusted. For the cluster CA, this describes the clients' truststore.", type: boolean}
                       required: [name, notAfter, trustsFormer]
                       type: object
                     type: array
@@ -1592,7 +1624,7 @@ spec:
                     items: {type: string}
                     type: array
                 type: object
-              securityState: {description: "Summary of `status.security`. `Enforced`: all listeners require TLS and authentication, and ACLs apply. `Pending`: a node has not loaded these settings yet. `Permissive`: a setting is in permissive mode. `Partial`: a setting is absent or overridden. `None`: all are absent.", nullable: true, type: string}
+              securityState: {description: "Summary of `status.security`. `Enforced`: all listeners require TLS and authentication, and ACLs apply. `Pending`: a node has not loaded these settings yet, or still has an old listener without them. `Permissive`: a setting is in permissive mode. `Partial`: a setting is absent or overridden. `None`: all are absent.", nullable: true, type: string}
               tieredStorage:
                 description: State of tiered storage. Unset if the cluster has no object store.
                 nullable: true

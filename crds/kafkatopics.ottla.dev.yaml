@@ -41,14 +41,14 @@ spec:
                   rule: self == oldSelf
               clusterNamespace: {description: "Namespace of the KafkaCluster. Another namespace must grant access with a KafkaTenant. Cannot be changed. Default: this resource's namespace.", maxLength: 63, nullable: true, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", type: string}
               config: {description: "Topic properties under their Kafka names, such as `retention.ms`. The operator reverts manual changes. A property that is neither here nor in `status.adoptedConfig` has the cluster's default.", type: object, x-kubernetes-preserve-unknown-fields: true}
-              deletionPolicy: {default: Delete, description: "`Delete` deletes the topic and its records when this resource is deleted. `Retain` keeps the topic. Default: `Delete`.", enum: [Retain, Delete], type: string}
+              deletionPolicy: {description: "Whether data is deleted together with its resource.", enum: [Retain, Delete], nullable: true, type: string}
               partitions: {description: "Number of partitions. Kafka cannot remove partitions, so the operator rejects a number below the topic's current one. Default: the broker's `num.partitions`.", format: int32, maximum: 100000.0, minimum: 1.0, nullable: true, type: integer}
               readers:
                 description: Names of the KafkaTenants whose users may have the ACLs `Read` and `Describe` on this topic. Removing a name removes these ACLs.
                 items: {maxLength: 253, minLength: 1, type: string}
                 maxItems: 256
                 type: array
-              replicas: {description: "Replication factor. Changing it adds or removes replicas while the topic stays online. Default: the broker's `default.replication.factor`.", format: int16, maximum: 32767.0, minimum: 1.0, nullable: true, type: integer}
+              replicas: {description: "Replication factor. Changing it adds or removes replicas while the topic stays online. Default: the broker's `default.replication.factor`. If a scale-up raises that default, a topic that this resource created without this field gets more replicas.", format: int16, maximum: 32767.0, minimum: 1.0, nullable: true, type: integer}
               restore:
                 description: Restores the topic from the cluster's backup whenever it is missing, instead of creating it empty. An existing topic is neither overwritten nor adopted.
                 nullable: true
@@ -68,8 +68,8 @@ spec:
                 pattern: ^[a-zA-Z0-9._-]+$
                 type: string
                 x-kubernetes-validations:
-                - message: spec.topicName must not be '.' or '..', or start with '__', which is reserved for internal topics
-                  rule: self != '.' && self != '..' && !self.startsWith('__')
+                - message: spec.topicName must not be '.' or '..', or a name such as __consumer_offsets, which is reserved for internal topics
+                  rule: self != '.' && self != '..' && !self.matches('^__(cluster[._]metadata|consumer[._]offsets|ottla[._]store[._]claims|remote[._]log[._]metadata|share[._]group[._]state|transaction[._]state)$')
             required: [cluster]
             type: object
             x-kubernetes-validations:
@@ -78,12 +78,14 @@ spec:
             - message: spec.clusterNamespace cannot be changed
               rule: has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of the topic.
             nullable: true
             properties:
               adoptedConfig:
                 additionalProperties: {type: string}
-                description: Overrides that protect data, such as `cleanup.policy` and `retention.ms`, which the topic had when this resource adopted it. The operator maintains each one until `spec.config` sets the same property.
+                description: Config overrides that the topic had when this resource adopted it. The operator maintains each one until `spec.config` sets the same property.
                 type: object
               conditions:
                 description: The conditions `Ready`, `Progressing` and `Degraded`.
@@ -101,7 +103,9 @@ spec:
                 type: array
                 x-kubernetes-list-map-keys: [type]
                 x-kubernetes-list-type: map
-              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              created: {description: "True if this resource created or restored the topic. Absent if it adopted the topic, or if the operator cannot tell.", type: boolean}
+              initialReplicas: {description: "The default replication factor with which this resource created the topic. While this is present, the topic's replication factor follows the number of brokers. Setting `spec.replicas` removes it.", format: int16, maximum: 32767.0, minimum: -32768.0, nullable: true, type: integer}
+              observedGeneration: {description: "The `metadata.generation` that this status describes, or -1 until the operator has reported.", format: int64, nullable: true, type: integer}
               partitions: {description: "Current number of partitions.", format: int32, nullable: true, type: integer}
               resourceUid: {description: "UID of the resource that this status was written for. The operator ignores the status of another UID.", nullable: true, type: string}
               topicId: {description: "Topic ID in Kafka.", nullable: true, type: string}

@@ -66,7 +66,7 @@ spec:
                 - message: 'spec.authentication: validityDays and renewalDays must be set together, and renewalDays must be less than validityDays'
                   rule: has(self.validityDays) == has(self.renewalDays) && (!has(self.validityDays) || self.renewalDays < self.validityDays)
               authorization:
-                description: ACLs of the user. They are enforced only if the KafkaCluster has `spec.authorization`.
+                description: 'ACLs of the user. They need `spec.authorization` in the KafkaCluster: without it, a new user with ACLs gets no credentials.'
                 nullable: true
                 properties:
                   acls:
@@ -153,6 +153,8 @@ spec:
             - message: spec.clusterNamespace cannot be changed
               rule: has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of the user.
             nullable: true
             properties:
@@ -190,7 +192,7 @@ spec:
                     items: {type: string}
                     type: array
                 type: object
-              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              observedGeneration: {description: "The `metadata.generation` that this status describes, or -1 until the operator has reported.", format: int64, nullable: true, type: integer}
               otherAcls:
                 description: ACLs of this user that were created outside this resource. They are in effect, and the operator does not change them.
                 items: {type: string}

@@ -54,7 +54,7 @@ doc_tests() { cargo test --profile "$profile" --locked --workspace --doc --no-fa
 
 use_full_seed_counts() { # unless the environment sets them
   local setting variable
-  for setting in SIMULATION=1000 LARGE_SIMULATION=10 REPLICATION=500 TIERING=2000 QUORUM=150 CONTROLLER=300 OPERATOR=500 COMBINED=500 IMPORT=2000 CONNECT=500; do
+  for setting in SIMULATION=1000 LARGE_SIMULATION=10 REPLICATION=500 TIERING=2000 QUORUM=150 CONTROLLER=300 OPERATOR=500 OPERATOR_LISTENERS=200 COMBINED=500 IMPORT=2000 CONNECT=500; do
     variable=OTTLA_${setting%=*}_SEEDS
     export "$variable=${!variable:-${setting#*=}}"
   done

@@ -69,6 +69,8 @@ monitoring:
   # Namespaces that each get their own PodMonitor and PrometheusRule for Kafka nodes.
   # List the namespaces of your clusters if Prometheus ignores namespace selectors, as OpenShift's user workload monitoring does.
   namespaces: []
+  # The namespaces that your Prometheus runs in. NetworkPolicies let only these, the cluster's and the operator's read the metrics of a cluster with `authorization`.
+  prometheusNamespaces: []
   # Extra labels on the PodMonitors and PrometheusRules, so that your Prometheus selects them, such as `{release: prometheus}`.
   labels: {}
 

@@ -33,6 +33,8 @@ pub(crate) enum Bug {
     RefusedPodCountsAsStarting,
     /// A node keeps a volume that has left the spec until it is drained, although no pod has formatted it.
     UnusedVolumeHoldsData,
+    /// A Service points to its listener's port in the spec, whatever the pods have on that port.
+    ServiceTargetsPortNumber,
 }
 
 #[cfg(test)]

@@ -56,6 +56,10 @@ pub struct Options {
     /// ports that the operator uses accept traffic from any source
     #[arg(long, env = "POD_NAMESPACE")]
     pub namespace: Option<String>,
+    /// Comma-separated namespaces that NetworkPolicies allow to read the metrics of clusters with
+    /// `authorization`, besides the cluster's and the operator's
+    #[arg(long, env = "OTTLA_PROMETHEUS_NAMESPACES", value_delimiter = ',')]
+    pub prometheus_namespaces: Vec<String>,
     /// Identity of this instance in the leader election Lease
     #[arg(long, env = "POD_NAME", default_value_t = format!("ottla-operator-{}", std::process::id()))]
     pub identity: String,
@@ -138,6 +142,7 @@ where
         requires_authentication: options.require_authentication,
         operator: format!("{lease_namespace}/{}", options.lease_name),
         namespace: options.namespace.clone().filter(|name| !name.is_empty()),
+        prometheus_namespaces: options.prometheus_namespaces.clone(),
         connect_scopes: if options.kafka_connect { scopes(&options.watch_namespaces) } else { Vec::new() },
         backoff: Backoff::default(),
         kafka: Pool::new(leadership.clone(), Arc::clone(&metrics)),

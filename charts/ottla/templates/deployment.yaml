@@ -58,6 +58,10 @@ spec:
               value: {{ ne (toString (.Values.webUi | default dict).localOnly) "false" | quote }}
             - name: OTTLA_KAFKA_CONNECT
               value: {{ eq (include "ottla.kafkaConnect" .) "true" | quote }}
+            {{- with (.Values.monitoring | default dict).prometheusNamespaces }}
+            - name: OTTLA_PROMETHEUS_NAMESPACES
+              value: {{ join "," . | quote }}
+            {{- end }}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE

@@ -107,6 +107,8 @@ pub const SECRETS_EXPORTED: &str = "ottla.dev/secrets-exported";
 pub const ADOPTED_AS: &str = "ottla.dev/adopted-as";
 /// Annotation of a Service or Secret of an old cluster: the `KafkaCluster` that may maintain it.
 pub const ADOPTED_BY: &str = "ottla.dev/adopted-by";
+/// Annotation of the nodes' NetworkPolicy: with `spec.authorization`, only named namespaces get the metrics.
+pub const RESTRICTS_METRICS: &str = "ottla.dev/restricts-metrics";
 /// Annotation of a Service: the `loadBalancerClass` that its listener asked for. A webhook can also set one.
 pub const REQUESTED_CLASS: &str = "ottla.dev/load-balancer-class";
 /// Annotation of a Service: the `ipFamilyPolicy` that its listener asks for.
@@ -376,6 +378,8 @@ pub fn kafka_listener(name: &str) -> String {
     name.to_ascii_uppercase()
 }
 
+/// Environment variable: the listeners that a broker binds.
+pub const LISTENERS: &str = "KAFKA_LISTENERS";
 /// Environment variable: the advertised listeners at startup.
 pub const ADVERTISED_LISTENERS: &str = "KAFKA_ADVERTISED_LISTENERS";
 /// The key in the node's ConfigMap that backs `ADVERTISED_LISTENERS`, so that addresses can change without

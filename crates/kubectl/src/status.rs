@@ -207,7 +207,14 @@ fn format_listeners(cluster: &Cluster) -> String {
             listener.bootstrap_servers.clone().unwrap_or_default(),
         ]
     });
-    table(["LISTENER", "PROTOCOL", "BOOTSTRAP"], rows)
+    let mut text = table(["LISTENER", "PROTOCOL", "BOOTSTRAP"], rows);
+    for old in &cluster.status.old_listeners {
+        text += &format!(
+            "\nBrokers {:?} keep the old listener {} on port {} until they restart.",
+            old.brokers, old.name, old.port
+        );
+    }
+    text
 }
 
 /// Formats the nodes to restart, in order, with the reasons.

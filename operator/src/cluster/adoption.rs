@@ -45,7 +45,8 @@ pub(super) async fn reconcile(
     if context.requires_authentication {
         spec::security::require_authentication(&resource.spec)?;
     }
-    let cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
+    let mut cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
+    spec::listener_changes::resolve(&mut cluster, resource, &[], observed);
     spec::exposure::require_stated_security(resource, &cluster, observed)?;
     check::configuration::validate(&cluster)?;
 

@@ -66,6 +66,8 @@ pub struct Context {
     pub operator: String,
     /// The namespace that the operator's own pods are in, if it runs in one.
     pub namespace: Option<String>,
+    /// The namespaces from which Prometheus scrapes the nodes.
+    pub prometheus_namespaces: Vec<String>,
     /// The namespaces that can have Kafka Connect workers, where `None` stands for all.
     pub connect_scopes: Vec<Option<String>>,
     /// Delays after errors.

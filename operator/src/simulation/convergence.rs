@@ -24,6 +24,9 @@ impl ScenarioDriver {
         let check = |world: &World| {
             let kafka = world.kafka().ok_or("no node has started")?;
             desired.check_cluster(world, kafka)?;
+            if world.invariants.has_edited_listeners {
+                super::listeners::check_converged(world, desired.spec.listener_layout)?;
+            }
             desired.check_topics(world, kafka)?;
             desired.check_store(world, kafka)?;
             desired.users.iter().try_for_each(|name| check_user(world, kafka, name))

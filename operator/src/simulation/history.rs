@@ -2,6 +2,7 @@
 
 use super::{
     api::{CLUSTERS, CONFIG_MAPS, PODS, SECRETS, SERVICES, STATEFUL_SETS, TOPICS, USERS},
+    listeners::Layout,
     refusals::RefusedChange,
     tiering::StoreStep,
 };
@@ -28,6 +29,8 @@ pub enum Step {
     ToggleMissingImage,
     ToggleApproval,
     Approve,
+    ToggleRolloutPause,
+    EditListeners(Layout),
     ToggleHibernation,
     Scale(usize),
     RotateCa,

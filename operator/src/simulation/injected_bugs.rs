@@ -2,6 +2,7 @@
 
 use super::{
     history::{History, Step},
+    listeners::{self, Layout},
     refusals::{self, RefusedChange},
     run,
 };
@@ -90,6 +91,13 @@ fn the_search_finds_a_ready_cluster_without_brokers() {
     assert_found(Bug::ReadyWithoutBrokers, "4: Ready", |history| {
         history.replicas > 1
             && has!(history, Step::ToggleHibernation, Step::EditStatic, Step::ToggleHibernation)
+    });
+}
+
+#[test]
+fn the_search_finds_a_node_port_that_leads_to_a_plaintext_listener() {
+    assert_found_in(listeners::generate, Bug::ServiceTargetsPortNumber, "from outside to plain", |history| {
+        has!(history, Step::EditListeners(Layout::TakenOver))
     });
 }
 

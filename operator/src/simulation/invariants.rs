@@ -35,6 +35,7 @@ pub struct InvariantState {
     pub lost_volumes: BTreeSet<String>,
     pub has_rotated_ca: bool,
     pub has_hibernated: bool,
+    pub has_edited_listeners: bool,
     pub has_disabled_tiering: bool,
     /// The spec has a change that Kubernetes refuses or cannot carry out.
     pub has_refused_change: bool,

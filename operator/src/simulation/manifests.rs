@@ -1,6 +1,6 @@
 //! The resources that the simulated user applies.
 
-use super::{admission::TEAM_LABEL, api::Key, kubelet::MISSING_IMAGE};
+use super::{admission::TEAM_LABEL, api::Key, kubelet::MISSING_IMAGE, listeners::Layout};
 use serde_json::{Value, json};
 
 pub const NAMESPACE: &str = "shop";
@@ -36,6 +36,7 @@ pub struct Spec {
     pub has_node_selector: bool,
     pub has_team_label: bool,
     pub needs_approval: bool,
+    pub is_rollout_paused: bool,
     pub is_hibernated: bool,
     pub ca_generation: usize,
     pub is_ephemeral: bool,
@@ -47,6 +48,7 @@ pub struct Spec {
     pub gateway_parents: Vec<&'static str>,
     /// A further listener.
     pub extra_listener: Option<Value>,
+    pub listener_layout: Layout,
     pub has_racks: bool,
     pub has_backup: bool,
     pub backup_interval: Option<&'static str>,
@@ -84,10 +86,14 @@ impl Spec {
             spec["authorization"] = json!({"type": "simple"});
         }
         spec["listeners"].as_array_mut().unwrap().extend(self.extra_listener.clone());
+        spec["listeners"].as_array_mut().unwrap().extend(self.listener_layout.listeners());
         if let Some(domain) = self.gateway_domain {
             spec["listeners"].as_array_mut().unwrap().push(gateway_listener(domain, &self.gateway_parents));
         }
 
+        if self.is_rollout_paused {
+            spec["rollout"]["paused"] = json!(true);
+        }
         if self.has_racks {
             spec["rack"] = json!({});
         }

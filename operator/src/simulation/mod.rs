@@ -26,6 +26,7 @@ mod injected_bugs;
 mod invariants;
 mod kafka;
 mod kubelet;
+mod listeners;
 mod load_balancers;
 mod manifests;
 mod manual_restarts;

@@ -66,7 +66,7 @@ impl ScenarioDriver {
         let spec = &mut self.desired.spec;
         let ends_invalid = spec.has_typo;
         (spec.has_typo, spec.has_missing_image, spec.needs_approval, spec.is_hibernated) = Default::default();
-        spec.is_unparsable = false;
+        (spec.is_unparsable, spec.is_rollout_paused) = (false, false);
         if ends_invalid {
             self.reject_next_spec()?;
         }
@@ -137,7 +137,8 @@ impl ScenarioDriver {
         self.repair_store();
         let spec = &self.desired.spec;
         let is_invalid = spec.has_typo || spec.is_unparsable;
-        let is_blocked = is_invalid || spec.has_missing_image || spec.needs_approval || spec.is_hibernated;
+        let is_held = spec.needs_approval || spec.is_rollout_paused;
+        let is_blocked = is_invalid || is_held || spec.has_missing_image || spec.is_hibernated;
         if is_blocked { Ok(()) } else { self.converge() }
     }
 
@@ -225,6 +226,11 @@ impl DesiredResources {
             Step::ToggleUnparsable => spec.is_unparsable ^= true,
             Step::ToggleMissingImage => spec.has_missing_image ^= true,
             Step::ToggleApproval => spec.needs_approval ^= true,
+            Step::ToggleRolloutPause => spec.is_rollout_paused ^= true,
+            Step::EditListeners(layout) => {
+                spec.listener_layout = layout;
+                world.invariants.has_edited_listeners = true;
+            }
             Step::ToggleHibernation => {
                 spec.is_hibernated ^= true;
                 (world.invariants.has_hibernated, world.faults.node_lost_at) = (true, Some(world.now));

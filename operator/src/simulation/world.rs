@@ -101,6 +101,7 @@ impl World {
 
         self.check_changes();
         self.check_state();
+        self.check_services();
         self.watch_cache.send_events(&self.kube, self.now);
     }
 

@@ -84,6 +84,8 @@ spec:
             - message: spec.connectorName cannot be changed, because the connector's offsets are stored under its name
               rule: has(self.connectorName) == has(oldSelf.connectorName) && (!has(self.connectorName) || self.connectorName == oldSelf.connectorName)
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of the connector.
             nullable: true
             properties:
@@ -109,7 +111,7 @@ spec:
                 x-kubernetes-list-type: map
               consumerGroup: {description: "Consumer group of a sink.", nullable: true, type: string}
               lag: {description: "Records that a sink has not committed yet, rounded to two significant digits and updated once a minute. Unset if it is unknown, for example because the sink commits no offsets to Kafka.", format: int64, nullable: true, type: integer}
-              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              observedGeneration: {description: "The `metadata.generation` that this status describes, or -1 until the operator has reported.", format: int64, nullable: true, type: integer}
               restarts:
                 description: Automatic restarts after failures. Unset if there were none.
                 nullable: true

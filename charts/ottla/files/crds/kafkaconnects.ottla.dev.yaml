@@ -50,7 +50,7 @@ spec:
                       - message: ipBlock.cidr must be a CIDR range such as 10.0.0.0/8
                         rule: isCIDR(self.cidr)
                       - message: 'ipBlock.except: each entry must be a CIDR range within cidr'
-                        rule: '!has(self.except) || !isCIDR(self.cidr) || self.except.all(e, isCIDR(e) && cidr(self.cidr).containsCIDR(cidr(e)))'
+                        rule: '!has(self.except) || !isCIDR(self.cidr) || self.except.all(e, isCIDR(e) && cidr(self.cidr).containsIP(cidr(e).ip()) && cidr(e).prefixLength() >= cidr(self.cidr).prefixLength())'
                     namespaceSelector:
                       description: Selects namespaces. `{}` selects all namespaces.
                       nullable: true
@@ -115,6 +115,10 @@ spec:
                     rule: 'has(self.ipBlock) ? !has(self.podSelector) && !has(self.namespaceSelector) : has(self.podSelector) || has(self.namespaceSelector)'
                 maxItems: 16
                 type: array
+                x-kubernetes-validations:
+                - message: 'allowFrom[].ipBlock: a range must not have bits beyond its prefix length; instead of 10.1.2.3/16, write 10.1.0.0/16, or 10.1.2.3/32 for one address'
+                  optionalOldSelf: true
+                  rule: self.all(p, !has(p.ipBlock) || ((!isCIDR(p.ipBlock.cidr) || cidr(p.ipBlock.cidr) in [cidr(p.ipBlock.cidr).masked()]) && (!has(p.ipBlock.except) || p.ipBlock.except.all(e, (!isCIDR(e) || cidr(e) in [cidr(e).masked()]))))) || (oldSelf.hasValue() && self == oldSelf.value())
               cluster:
                 description: Name of the KafkaCluster. Cannot be changed.
                 maxLength: 63
@@ -369,6 +373,8 @@ spec:
             - message: spec.quotas cannot be combined with spec.user; set the quotas in that KafkaUser
               rule: '!has(self.user) || !has(self.quotas)'
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of the workers.
             nullable: true
             properties:
@@ -397,7 +403,7 @@ spec:
                 description: Names of the pods whose workers are healthy.
                 items: {type: string}
                 type: array
-              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              observedGeneration: {description: "The `metadata.generation` that this status describes, or -1 until the operator has reported.", format: int64, nullable: true, type: integer}
               readyWorkers: {description: "Number of healthy workers and of desired workers, such as `1/2`.", nullable: true, type: string}
               unmanagedConnectors:
                 description: Connectors that no KafkaConnector owns, up to 100. The operator does not change them, and grants them no ACLs.

@@ -87,6 +87,8 @@ spec:
             required: [cluster, namespaces, prefix]
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: Observed state of the tenant.
             nullable: true
             properties:
@@ -111,7 +113,7 @@ spec:
                 description: When each namespace got the prefix. Its KafkaTopics cannot restore a backup from before that time.
                 nullable: true
                 type: object
-              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              observedGeneration: {description: "The `metadata.generation` that this status describes, or -1 until the operator has reported.", format: int64, nullable: true, type: integer}
               unmanagedUserCount: {description: "Number of such users, including those that are not listed.", format: int64, nullable: true, type: integer}
               unmanagedUsers:
                 description: Users with the prefix that have access but no KafkaUser, up to 100. They are revoked when the tenant is deleted.

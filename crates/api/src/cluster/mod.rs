@@ -27,7 +27,9 @@ pub use security::{
     Authorization, AuthorizationType, CaSpec, CaStatus, EnforcementMode, ProposedAcl, ProposedResource,
     Security, SecurityStatus, Target,
 };
-pub use status::{KafkaClusterStatus, ListenerStatus, LiveStatus, NodeStatus, ReplicationDefaults};
+pub use status::{
+    KafkaClusterStatus, ListenerStatus, LiveStatus, NodeStatus, OldListenerStatus, ReplicationDefaults,
+};
 pub use tiered_storage::{StoreUsage, TieredStorage, TieredStorageStatus};
 
 use super::{

@@ -1,6 +1,9 @@
 //! `status`: the observed state of a cluster.
 
-use super::{ClusterBackupStatus, ListenerType, RestoreStatus, SecurityStatus, TieredStorageStatus};
+use super::{
+    AuthenticationType, ClusterBackupStatus, ListenerType, RestoreStatus, SaslMechanism, SecurityStatus,
+    TieredStorageStatus,
+};
 use crate::{
     balance::BalanceStatus,
     reassignment::ReassignmentStatus,
@@ -95,8 +98,9 @@ pub struct KafkaClusterStatus {
     pub security: Option<SecurityStatus>,
 
     /// Summary of `status.security`. `Enforced`: all listeners require TLS and authentication, and ACLs
-    /// apply. `Pending`: a node has not loaded these settings yet. `Permissive`: a setting is in permissive
-    /// mode. `Partial`: a setting is absent or overridden. `None`: all are absent.
+    /// apply. `Pending`: a node has not loaded these settings yet, or still has an old listener without
+    /// them. `Permissive`: a setting is in permissive mode. `Partial`: a setting is absent or overridden.
+    /// `None`: all are absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security_state: Option<String>,
 
@@ -135,6 +139,11 @@ pub struct KafkaClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub listeners: Vec<ListenerStatus>,
+
+    /// Listeners that were removed from the spec or got another port, and that brokers serve until they
+    /// restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_listeners: Vec<OldListenerStatus>,
 }
 
 /// The rest of the status is applied from a copy that may be stale, which must not revert this field.
@@ -202,7 +211,8 @@ pub struct ListenerStatus {
     /// Listener type.
     #[serde(rename = "type")]
     pub type_: ListenerType,
-    /// Value for the client property `bootstrap.servers`. Unset until the address is known.
+    /// Value for the client property `bootstrap.servers`. Unset until the address is known and a broker has
+    /// the listener.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap_servers: Option<String>,
     /// Value for the client property `security.protocol`.
@@ -218,6 +228,33 @@ pub struct ListenerStatus {
     /// Reasons why clients cannot reach every broker yet, such as a load balancer without an address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<String>,
+}
+
+/// A listener as brokers serve it until they restart.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OldListenerStatus {
+    /// Listener name.
+    pub name: String,
+    /// The port that these brokers bind.
+    pub port: i32,
+    /// Listener type.
+    #[serde(rename = "type")]
+    pub type_: ListenerType,
+    /// IDs of the brokers that still have it.
+    pub brokers: Vec<i32>,
+    /// Value for the client property `bootstrap.servers`. Unset if its Services are deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bootstrap_servers: Option<String>,
+    /// Whether it uses TLS.
+    pub tls: bool,
+    /// Its `authentication.type`. Unset if it has no authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub authentication: Option<AuthenticationType>,
+    /// Its `authentication.mechanisms`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mechanisms: Vec<SaslMechanism>,
 }
 
 impl NodeStatus {

@@ -246,6 +246,18 @@ pub(super) const REASONS: &[Reason] = &[
          `advertised`. See [Listeners](listeners.md).",
     )
     .then(NextStep::DescribeServices),
+    // `ListenersReady` is `False`: a broker gets a new listener only with its restart.
+    Reason::new(
+        "ListenerAwaitsRestart",
+        "Wait for the rolling restart. If `status.rollout` shows that it is held, \
+         [let it proceed](restarts.md).",
+    ),
+    // `ListenersReady` is `False`: a listener keeps its previous type, `allowFrom` and source ranges until
+    // all nodes have loaded its TLS and authentication.
+    Reason::new(
+        "ListenerAwaitsSecurity",
+        "If this lasts, the condition `ConfigurationApplied` names the node and the cause.",
+    ),
     // `ListenersReady` is `False`: the Gateway has not reported on a route yet. A new broker waits for its
     // route.
     Reason::new(

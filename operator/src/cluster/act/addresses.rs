@@ -49,11 +49,14 @@ pub fn compute_desired(
     observed: &Observed,
     addresses: &Addresses,
 ) -> Vec<DesiredAddresses> {
-    let with_tls = cluster.listeners.iter().filter(|listener| listener.tls());
+    let changes = &cluster.listener_changes;
+    let with_tls = cluster.exposed_listeners().into_iter().filter(|listener| listener.tls());
     let for_node = |node: &Node| {
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name).filter(|p| is_running(p))?;
-        let advertised = cluster.listeners.iter().filter_map(|listener| {
+        // The later entry wins, so a broker advertises a new port only once it binds it.
+        let old = changes.reachable(Some(node.id)).filter(|listener| changes.serves(node.id, listener));
+        let advertised = cluster.listeners.iter().chain(old).filter_map(|listener| {
             let address = addresses.advertised(cluster, listener, node, BrokerPhase::Running(pod))?;
             Some((names::kafka_listener(&listener.name), address))
         });

@@ -3,6 +3,7 @@
 use super::{
     added_volumes,
     certificates::{self, Certificates},
+    prune,
     refusals::{Dependents, Refusals},
     service_updates,
 };
@@ -62,8 +63,11 @@ pub async fn prerequisites(
     let namespace = cluster.namespace.as_str();
     let build::Prerequisites { mut pvcs, services } = build::prerequisites(cluster, observed);
     let rendered_names: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
-    let mut services = service_updates::prepare(services, observed, refusals, &context.writer).await?;
-    let policies = build::network_policy::build(cluster, context.namespace.as_deref());
+    let closed = prune::close_listeners(cluster, observed, &rendered_names, context).await;
+    refusals.tolerate(closed, Dependents::None)?;
+    let mut services =
+        service_updates::prepare(services, cluster, observed, refusals, &context.writer).await?;
+    let policies = render_policies(cluster, observed, context);
 
     // Run all three to completion, so that the reported error is deterministic if several fail.
     let (pvc_results, service_results, policy_results) = futures::join!(
@@ -89,6 +93,14 @@ pub async fn prerequisites(
         certificates::reconcile(cluster, observed, &addresses, security, refusals, context).await?;
     certificates.warnings.extend(super::inherited::reconcile(cluster, observed, &addresses, context).await?);
     Ok(AppliedPrerequisites { pvcs, services, policies, addresses, certificates })
+}
+
+fn render_policies(cluster: &ValidatedCluster, observed: &Observed, context: &Context) -> Vec<NetworkPolicy> {
+    let trusted = build::network_policy::TrustedNamespaces {
+        operator: context.namespace.as_deref(),
+        prometheus: &context.prometheus_namespaces,
+    };
+    build::network_policy::build(cluster, observed, trusted)
 }
 
 /// Sorts objects into two batches, of which the second belongs to new nodes. Under a quota, a new node must
@@ -175,7 +187,7 @@ pub async fn network_policies(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let policies = build::network_policy::build(cluster, context.namespace.as_deref());
+    let policies = render_policies(cluster, observed, context);
     let result = context.writer.apply(&cluster.namespace, &policies, &observed.network_policies).await;
     write::optional(result.map(drop)).map(drop)
 }

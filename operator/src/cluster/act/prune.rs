@@ -3,6 +3,7 @@
 use super::{apply::AppliedPrerequisites, certificates};
 use crate::{
     cluster::{
+        build,
         observe::{KafkaState, Observed, find_by_name},
         plan::{claims, scale_down},
         spec::ValidatedCluster,
@@ -10,16 +11,40 @@ use crate::{
     context::Context,
     write::WriteError,
 };
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Service};
 use kube::{Resource, ResourceExt};
 use ottla_api::names::{self, pool_and_id};
+
+/// Deletes the node ports and load balancers of listeners that are no longer external. This comes before all
+/// other writes, because those can fail, or take the security off such a listener.
+///
+/// # Errors
+/// The first deletion that fails.
+pub async fn close_listeners(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    rendered_names: &[String],
+    context: &Context,
+) -> Result<(), WriteError> {
+    let exposed = cluster.exposed_listeners();
+    let is_closed = |service: &&Service| {
+        let type_ = service.spec.as_ref().and_then(|spec| spec.type_.as_deref());
+        let listener = exposed.iter().find(|listener| build::service::belongs_to(service, listener));
+        matches!(type_, Some("NodePort" | "LoadBalancer"))
+            && service.metadata.deletion_timestamp.is_none()
+            && listener.is_none_or(|listener| !listener.type_.is_external())
+    };
+
+    let closed: Vec<_> = observed.services.iter().filter(is_closed).cloned().collect();
+    context.writer.prune(&cluster.namespace, &cluster.owner.uid, &closed, rendered_names).await
+}
 
 /// StatefulSets are not pruned. Only the scale-down plan removes a node, never its mere absence from the
 /// spec.
 async fn services_and_config(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    services: &[k8s_openapi::api::core::v1::Service],
+    services: &[Service],
     scale_down: &scale_down::ScaleDownPlan,
     context: &Context,
 ) -> Result<(), WriteError> {

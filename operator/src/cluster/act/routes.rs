@@ -3,8 +3,11 @@
 
 use crate::{
     cluster::{
-        build::routes::{self, RouteStates},
-        observe::{self, Observed},
+        build::{
+            routes::{self, RouteStates},
+            service::belongs_to,
+        },
+        observe::{self, Observed, find_by_name},
         spec::ValidatedCluster,
     },
     context::Context,
@@ -27,14 +30,12 @@ pub async fn reconcile(
     status: Option<&KafkaClusterStatus>,
     context: &Context,
 ) -> Result<RouteStates, WriteError> {
-    let previous_types = status.iter().flat_map(|status| &status.listeners).map(|listener| listener.type_);
-    if !cluster
-        .listeners
-        .iter()
-        .map(|listener| listener.type_)
-        .chain(previous_types)
-        .any(|type_| type_ == ListenerType::Gateway)
-    {
+    let mut types: Vec<_> = cluster.exposed_listeners().iter().map(|listener| listener.type_).collect();
+    if let Some(status) = status {
+        types.extend(status.listeners.iter().map(|listener| listener.type_));
+        types.extend(status.old_listeners.iter().map(|listener| listener.type_));
+    }
+    if !types.contains(&ListenerType::Gateway) {
         return Ok(RouteStates::default());
     }
     let applied = match apply(cluster, observed, context).await {
@@ -62,16 +63,17 @@ async fn apply(
     let mut applied = writer.apply(namespace, &previous, &existing).await?;
     applied.extend(writer.apply(namespace, &current, &existing).await?);
 
-    // A broker that is being removed keeps its routes for as long as its Service.
+    // A broker that is being removed keeps its routes for as long as their Service and their listener.
+    let mut gateways = cluster.exposed_listeners();
+    gateways.retain(|listener| listener.type_ == ListenerType::Gateway);
     let is_leaving = |route: &&TlsRoute| {
         names::pool_and_id(*route).is_some_and(|(_, id)| cluster.nodes.iter().all(|node| node.id != id))
-            && observed
-                .services
-                .iter()
-                .any(|service| service.name_any() == route.name_any().trim_end_matches(routes::PREVIOUS))
+            && find_by_name(&observed.services, route.name_any().trim_end_matches(routes::PREVIOUS))
+                .is_some_and(|service| gateways.iter().any(|listener| belongs_to(service, listener)))
     };
-    let names_to_keep: Vec<_> =
+    let mut names_to_keep: Vec<_> =
         applied.iter().chain(existing.iter().filter(is_leaving)).map(ResourceExt::name_any).collect();
+    names_to_keep.extend(routes::of_removed_listeners(cluster));
     writer.prune(namespace, &cluster.owner.uid, &existing, &names_to_keep).await?;
     Ok(applied)
 }

@@ -1,10 +1,15 @@
-//! Prepares the Services for their apply, as [`service_update::plan`] decides.
+//! Prepares the Services for their apply, as [`service_update::plan`] and [`node_ports`] decide.
 
 use super::refusals::{Dependents, Refusal, Refusals};
 use crate::{
     cluster::{
+        build::service::belongs_to,
         observe::{Observed, find_by_name},
-        plan::service_update::{self, ServiceUpdate},
+        plan::{
+            node_ports,
+            service_update::{self, ServiceUpdate},
+        },
+        spec::ValidatedCluster,
     },
     write::{WriteError, Writer},
 };
@@ -18,13 +23,21 @@ use kube::ResourceExt;
 /// A deletion fails, unless `refusals` tolerates that.
 pub async fn prepare(
     rendered: Vec<Service>,
+    cluster: &ValidatedCluster,
     observed: &Observed,
     refusals: &mut Refusals,
     writer: &Writer,
 ) -> Result<Vec<Service>, WriteError> {
     let mut services = Vec::new();
-    for service in rendered {
+    for mut service in rendered {
         let name = service.name_any();
+        // An old listener frees its ports by itself.
+        if let Some((port, holder)) = node_ports::yield_taken_port(&mut service, &observed.services)
+            && cluster.listeners.iter().any(|listener| belongs_to(holder, listener))
+        {
+            refusals.record(taken_port(&name, port, &holder.name_any()));
+        }
+
         let existing = find_by_name(&observed.services, &name);
         match (service_update::plan(service, existing), existing) {
             (ServiceUpdate::Apply { service, kept }, _) => {
@@ -41,6 +54,14 @@ pub async fn prepare(
         }
     }
     Ok(services)
+}
+
+fn taken_port(service: &str, port: i32, holder: &str) -> Refusal {
+    let message = format!(
+        "Service {service}: node port {port} is already allocated to Service {holder}. Give that one a free \
+         port in spec.listeners. To swap two ports, move one of them to a free port first"
+    );
+    Refusal { reason: "ApplyRefused", message, dependents: Dependents::None }
 }
 
 fn kept_field(service: &str, field: &str) -> Refusal {

@@ -4,7 +4,7 @@ use crate::{
     cluster::{
         build,
         observe::{Observed, resource},
-        spec::{ValidatedCluster, last_valid},
+        spec::{ValidatedCluster, last_valid, listener_changes},
     },
     context::Context,
     triggers::ClusterKey,
@@ -25,7 +25,41 @@ pub async fn write(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let data = last_valid::data(resource);
+    let data = last_valid::with_listeners(last_valid::data(resource), &cluster.listeners_to_record());
+    write_data(data, resource, cluster, observed, context).await
+}
+
+/// Updates the recorded listeners while the last valid spec is in effect.
+///
+/// # Errors
+/// As [`write()`].
+pub async fn update_listeners(
+    resource: &KafkaCluster,
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), WriteError> {
+    // Never make the status vouch for data that it does not vouch for already.
+    let is_trusted =
+        |data: &&last_valid::Data| last_valid::digests(resource).contains(&last_valid::digest(data));
+    let Some(existing) = last_valid::read_saved_data(resource, observed).filter(is_trusted) else {
+        return Ok(());
+    };
+
+    let data = last_valid::with_listeners(existing.clone(), &cluster.listeners_to_record());
+    if data == *existing {
+        return Ok(());
+    }
+    write_data(data, resource, cluster, observed, context).await
+}
+
+async fn write_data(
+    data: last_valid::Data,
+    resource: &KafkaCluster,
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), WriteError> {
     let existing = last_valid::read_saved_data(resource, observed);
     let digest = last_valid::digest(&data);
     let trusted_digests = last_valid::digests(resource);
@@ -67,6 +101,23 @@ pub async fn write(
     if is_replaced || trusted_digests != [digest.as_str()] {
         set_digests(&[&digest]).await?;
     }
+    Ok(())
+}
+
+/// Compares the listeners of `desired` with the recorded ones and with the brokers' pods.
+///
+/// # Errors
+/// The API server does not respond.
+pub async fn resolve_listeners(
+    desired: &mut ValidatedCluster,
+    resource: &KafkaCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), kube::Error> {
+    let last = read(resource, observed, context).await?;
+    let saved = last_valid::read_saved_data(resource, observed).zip(last);
+    let previous = saved.map(|(data, last)| last_valid::listeners(data, last.spec)).unwrap_or_default();
+    listener_changes::resolve(desired, resource, &previous, observed);
     Ok(())
 }
 

@@ -30,7 +30,8 @@ pub fn for_node(
     let node_names = names_of_service(&node.name, &cluster.namespace);
     let bootstrap_names = names_of_service(&names::bootstrap(&cluster.name, REPLICATION), &cluster.namespace);
     let bootstrap_names = bootstrap_names.into_iter().filter(|_| node.is_broker());
-    let with_tls = cluster.listeners.iter().filter(|listener| listener.tls() && node.is_broker());
+    let with_tls =
+        cluster.exposed_listeners().into_iter().filter(|listener| listener.tls() && node.is_broker());
     let listener_names =
         with_tls.flat_map(|listener| names_for_listener(cluster, listener, node, addresses, observed));
 

@@ -2,7 +2,10 @@
 //! They take effect only if the network plugin enforces policies.
 
 use super::names;
-use crate::cluster::spec::ValidatedCluster;
+use crate::cluster::{
+    observe::{Observed, find_by_name},
+    spec::ValidatedCluster,
+};
 use k8s_openapi::{
     api::networking::v1::{
         IPBlock, NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort,
@@ -13,6 +16,7 @@ use k8s_openapi::{
         util::intstr::IntOrString,
     },
 };
+use kube::ResourceExt;
 use ottla_api::{
     cluster::Listener,
     network::{NetworkPolicies, Peer, Selector},
@@ -23,56 +27,103 @@ use std::collections::{BTreeMap, BTreeSet};
 /// its destination port. Outside a mesh, the port is unused.
 const MESH_PORT: i32 = 15008;
 
-/// Builds all policies of a cluster. `operator` is the operator's namespace. If it is unknown, the ports that
-/// the operator needs are open to all sources.
-pub fn build(cluster: &ValidatedCluster, operator: Option<&str>) -> Vec<NetworkPolicy> {
+/// The operator's settings for the policies of all clusters.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TrustedNamespaces<'a> {
+    /// The operator's namespace. If it is unknown, the ports that the operator needs are open to all sources.
+    pub operator: Option<&'a str>,
+    /// The namespaces from which Prometheus scrapes the nodes.
+    pub prometheus: &'a [String],
+}
+
+/// Builds all policies of a cluster.
+pub fn build(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    trusted: TrustedNamespaces<'_>,
+) -> Vec<NetworkPolicy> {
     if cluster.network_policies == NetworkPolicies::Disabled {
         return Vec::new();
     }
 
-    let listeners = cluster.listeners.iter().map(|listener| clients_policy(cluster, listener));
-    [nodes_policy(cluster, operator)].into_iter().chain(listeners).collect()
+    let listeners = cluster.exposed_listeners().into_iter().map(|listener| clients_policy(cluster, listener));
+    [nodes_policy(cluster, observed, trusted)].into_iter().chain(listeners).collect()
 }
 
-/// Opens the internal ports to the cluster's own pods and to the operator, and the HTTP and sidecar ports to
-/// all sources.
-fn nodes_policy(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
+/// Opens the internal ports to the cluster's own pods and to the operator, the HTTP port to those that may
+/// read the metrics, and the sidecar ports to all sources.
+fn nodes_policy(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    trusted: TrustedNamespaces<'_>,
+) -> NetworkPolicy {
     let members = [(names::CLUSTER.to_owned(), cluster.name.clone())];
     let cluster_pods =
         NetworkPolicyPeer { pod_selector: Some(labels(members.clone())), ..NetworkPolicyPeer::default() };
-    let operator = operator.map(|namespace| {
-        let namespace = [("kubernetes.io/metadata.name".to_owned(), namespace.to_owned())];
+    let operator = trusted.operator.map(|namespace| {
         let pods = [("app.kubernetes.io/name".to_owned(), names::FIELD_MANAGER.to_owned())];
-        vec![NetworkPolicyPeer {
-            namespace_selector: Some(labels(namespace)),
-            pod_selector: Some(labels(pods)),
-            ip_block: None,
-        }]
+        vec![NetworkPolicyPeer { pod_selector: Some(labels(pods)), ..namespace_peer(namespace) }]
     });
 
-    let open_ports = [("TCP".to_owned(), names::HTTP_PORT)].into_iter().chain(sidecar_ports(cluster));
-    let rules = vec![
+    let mut rules = vec![
         rule([names::CONTROLLER_PORT, names::REPLICATION_PORT, MESH_PORT].map(tcp), Some(vec![cluster_pods])),
         rule(
             [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::ADMIN_PORT, MESH_PORT].map(tcp),
             operator,
         ),
-        rule(open_ports, None),
     ];
-    policy(cluster, names::nodes_policy(&cluster.name), members.into(), rules)
+
+    // The scrapers of a cluster whose metrics were always open are unknown until the operator names them.
+    let name = names::nodes_policy(&cluster.name);
+    let existing = find_by_name(&observed.network_policies, &name);
+    let may_restrict = !trusted.prometheus.is_empty()
+        || existing.is_none_or(|policy| policy.annotations().contains_key(names::RESTRICTS_METRICS));
+    let mut open_ports = sidecar_ports(cluster);
+    match metrics_peers(cluster, trusted).filter(|_| may_restrict) {
+        Some(peers) => rules.push(rule([tcp(names::HTTP_PORT)], Some(peers))),
+        None => open_ports.insert(0, tcp(names::HTTP_PORT)),
+    }
+    // A rule without ports would open all of them.
+    if !open_ports.is_empty() {
+        rules.push(rule(open_ports, None));
+    }
+
+    let mut policy = policy(cluster, name, members.into(), rules);
+    if may_restrict {
+        policy.annotations_mut().insert(names::RESTRICTS_METRICS.to_owned(), "true".to_owned());
+    }
+    policy
+}
+
+/// The metrics name topics and groups, so they are not public if ACLs hide those.
+fn metrics_peers(
+    cluster: &ValidatedCluster,
+    trusted: TrustedNamespaces<'_>,
+) -> Option<Vec<NetworkPolicyPeer>> {
+    cluster.authorization.as_ref()?;
+    let mut namespaces = BTreeSet::from([cluster.namespace.as_str(), trusted.operator?]);
+    namespaces.extend(trusted.prometheus.iter().map(String::as_str));
+    Some(namespaces.into_iter().map(namespace_peer).collect())
+}
+
+fn namespace_peer(name: &str) -> NetworkPolicyPeer {
+    let selector = labels([("kubernetes.io/metadata.name".to_owned(), name.to_owned())]);
+    NetworkPolicyPeer { namespace_selector: Some(selector), ..NetworkPolicyPeer::default() }
 }
 
 /// The ports of user-added containers. They stay open, because the user did not ask to restrict them.
-fn sidecar_ports(cluster: &ValidatedCluster) -> BTreeSet<(String, i32)> {
+fn sidecar_ports(cluster: &ValidatedCluster) -> Vec<(String, IntOrString)> {
     let specs = cluster.nodes.iter().filter_map(|n| n.overrides.as_ref()?.spec.as_ref());
     let containers = specs.flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
     let ports = containers.flat_map(|c| c.ports.iter().flatten());
     let declared = ports.map(|p| (p.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), p.container_port));
 
-    let reserved = cluster.listeners.iter().map(|l| l.port);
+    let old = cluster.listener_changes.old.iter().map(|old| &old.listener);
+    let reserved = cluster.listeners.iter().chain(old).map(|listener| listener.port);
     let internal = [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::ADMIN_PORT, names::HTTP_PORT];
     let reserved: BTreeSet<_> = reserved.chain(internal).collect();
-    declared.filter(|(_, port)| !reserved.contains(port)).collect()
+    let open: BTreeSet<_> = declared.filter(|(_, port)| !reserved.contains(port)).collect();
+    open.into_iter().map(|(protocol, port)| (protocol, IntOrString::Int(port))).collect()
 }
 
 fn clients_policy(cluster: &ValidatedCluster, listener: &Listener) -> NetworkPolicy {
@@ -81,7 +132,8 @@ fn clients_policy(cluster: &ValidatedCluster, listener: &Listener) -> NetworkPol
         (names::BROKER.to_owned(), "true".to_owned()),
     ]);
     let peers = Some(listener.allow_from.iter().map(peer).collect::<Vec<_>>()).filter(|p| !p.is_empty());
-    let rules = vec![rule([listener.port, MESH_PORT].map(tcp), peers)];
+    let port = ("TCP".to_owned(), cluster.listener_changes.target_port(listener, None));
+    let rules = vec![rule([port, tcp(MESH_PORT)], peers)];
     policy(cluster, names::clients_policy(&cluster.name, &listener.name), brokers, rules)
 }
 
@@ -113,19 +165,16 @@ fn labels<const N: usize>(labels: [(String, String); N]) -> LabelSelector {
     LabelSelector { match_labels: Some(BTreeMap::from(labels)), match_expressions: None }
 }
 
-fn tcp(port: i32) -> (String, i32) {
-    ("TCP".to_owned(), port)
+fn tcp(port: i32) -> (String, IntOrString) {
+    ("TCP".to_owned(), IntOrString::Int(port))
 }
 
 fn rule(
-    ports: impl IntoIterator<Item = (String, i32)>,
+    ports: impl IntoIterator<Item = (String, IntOrString)>,
     from: Option<Vec<NetworkPolicyPeer>>,
 ) -> NetworkPolicyIngressRule {
-    let port = |(protocol, port)| NetworkPolicyPort {
-        port: Some(IntOrString::Int(port)),
-        protocol: Some(protocol),
-        end_port: None,
-    };
+    let port =
+        |(protocol, port)| NetworkPolicyPort { port: Some(port), protocol: Some(protocol), end_port: None };
     NetworkPolicyIngressRule { ports: Some(ports.into_iter().map(port).collect()), from }
 }
 
@@ -149,15 +198,13 @@ fn policy(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        cluster::observe::Observed,
-        fixtures::{cluster, validated},
-    };
-    use kube::ResourceExt;
+    use crate::fixtures::{cluster, validated};
     use serde_json::{Value, json};
 
     fn build_policies(change: impl FnOnce(&mut Value), operator: Option<&str>) -> Vec<NetworkPolicy> {
-        build(&validated(&cluster(change), &Observed::default()).unwrap(), operator)
+        let observed = Observed::default();
+        let trusted = TrustedNamespaces { operator, prometheus: &[] };
+        build(&validated(&cluster(change), &observed).unwrap(), &observed, trusted)
     }
 
     /// The peers that the policies together allow on `port`. `None` denies all, and an empty list allows all.
@@ -232,6 +279,37 @@ mod tests {
             (Some(Vec::new()), Some(Vec::new()))
         );
         assert_eq!(allowed_peers(&policies, 9090).unwrap().len(), 2, "an override opens no internal port");
+    }
+
+    /// The namespaces that can reach the metrics of a cluster with authorization. Empty means all.
+    fn metrics_readers(existing: Vec<NetworkPolicy>, prometheus: &[String]) -> Vec<String> {
+        let secured = cluster(|spec| spec["authorization"] = json!({"type": "simple"}));
+        let observed = Observed { network_policies: existing, ..Observed::default() };
+        let trusted = TrustedNamespaces { operator: Some("ottla-system"), prometheus };
+        let policies = build(&validated(&secured, &observed).unwrap(), &observed, trusted);
+
+        let rules = policies.iter().flat_map(|policy| policy.spec.as_ref().unwrap().ingress.iter().flatten());
+        assert!(rules.into_iter().all(|rule| !rule.ports.as_ref().unwrap().is_empty()), "all ports are open");
+        let peers = allowed_peers(&policies, names::HTTP_PORT).unwrap().into_iter();
+        peers.flat_map(|peer| peer.namespace_selector.unwrap().match_labels.unwrap().into_values()).collect()
+    }
+
+    #[test]
+    fn with_authorization_only_named_namespaces_reach_the_metrics() {
+        let prometheus = ["monitoring".to_owned()];
+        assert_eq!(metrics_readers(Vec::new(), &[]), ["ottla-system", "shop"]);
+        assert_eq!(metrics_readers(Vec::new(), &prometheus), ["monitoring", "ottla-system", "shop"]);
+
+        let secured_later = build_policies(|_| {}, Some("ottla-system"));
+        assert_eq!(metrics_readers(secured_later, &[]), ["ottla-system", "shop"]);
+    }
+
+    #[test]
+    fn the_metrics_of_an_upgraded_cluster_stay_open_until_prometheus_is_named() {
+        let mut released = build_policies(|_| {}, Some("ottla-system"));
+        released[0].metadata.annotations = None;
+        assert_eq!(metrics_readers(released.clone(), &[]), Vec::<String>::new());
+        assert_eq!(metrics_readers(released, &["monitoring".to_owned()]).len(), 3);
     }
 
     #[test]

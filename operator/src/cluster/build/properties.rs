@@ -31,7 +31,7 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
     let managed = [
         ("process.roles", join(node.roles.iter().map(|r| r.as_str().to_owned()))),
         ("node.id", node.id.to_string()),
-        ("listeners", join(listeners(cluster, node).map(|(name, port)| format!("{name}://:{port}")))),
+        ("listeners", bound_listeners(cluster, node)),
         ("listener.security.protocol.map", join(protocols(cluster, node))),
         ("inter.broker.listener.name", cluster.replication_listener().to_owned()),
         ("controller.listener.names", cluster.controller_listener().to_owned()),
@@ -158,6 +158,11 @@ fn defaults(brokers: usize) -> [(&'static str, usize); 3] {
         ("min.insync.replicas", min_insync_of(brokers)),
         (OFFSETS_REPLICAS, replicas),
     ]
+}
+
+/// The value of `listeners`.
+pub fn bound_listeners(cluster: &ValidatedCluster, node: &Node) -> String {
+    join(listeners(cluster, node).map(|(name, port)| format!("{name}://:{port}")))
 }
 
 /// The name and port of every listener that the node binds, with the internal listeners last.

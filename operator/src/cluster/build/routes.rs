@@ -165,6 +165,20 @@ pub fn build(
     routes
 }
 
+/// The names of the routes that stay as they are, because a broker still has their removed listener.
+pub fn of_removed_listeners(cluster: &ValidatedCluster) -> Vec<String> {
+    let mut routes = Vec::new();
+    for listener in cluster.exposed_listeners() {
+        if listener.type_ == ListenerType::Gateway && cluster.listener_changes.is_removed(listener) {
+            for node in [None].into_iter().chain(cluster.brokers_of(listener).map(Some)) {
+                let name = name(cluster, (listener, node));
+                routes.extend([previous_name(&name), name]);
+            }
+        }
+    }
+    routes
+}
+
 fn desired_host((listener, node): Target<'_>) -> Option<String> {
     match node {
         Some(node) => listener.host_of(node.id),

@@ -4,7 +4,8 @@
 //! Per-node Services publish not-ready addresses, because peers must be able to reach a starting broker.
 //! Their IPs are stable, whereas a cached DNS record of a pod can go stale. Bootstrap Services route to ready
 //! brokers ([`crate::cluster::act::bootstrap`]). A broker is removed from all Services before it stops
-//! ([`crate::cluster::act::endpoints`]).
+//! ([`crate::cluster::act::endpoints`]). Ports follow what the pods serve
+//! ([`crate::cluster::spec::listener_changes`]).
 
 use super::adoption;
 use super::names;
@@ -16,7 +17,10 @@ use k8s_openapi::{
     api::core::v1::{Service, ServicePort, ServiceSpec},
     apimachinery::pkg::{apis::meta::v1::ObjectMeta, util::intstr::IntOrString},
 };
-use ottla_api::cluster::{Advertised, Listener, ListenerType};
+use ottla_api::{
+    cluster::{Advertised, Listener, ListenerType},
+    ids::NodeId,
+};
 use std::collections::BTreeMap;
 
 /// All Services of a cluster.
@@ -29,8 +33,8 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
     let has_existing_load_balancer = |listener: &Listener| {
         cluster.brokers().any(|node| adoption::has_load_balancer(cluster, listener, node))
     };
-    let bootstraps = cluster
-        .listeners
+    let listeners = cluster.exposed_listeners();
+    let bootstraps = listeners
         .iter()
         .filter(|listener| !has_existing_load_balancer(listener))
         .map(|listener| bootstrap(cluster, listener));
@@ -39,16 +43,21 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
         service
     });
 
-    let has_node_services = |l: &&Listener| l.type_.has_node_services();
-    let per_broker = cluster.listeners.iter().filter(has_node_services);
+    let per_broker = listeners.iter().filter(|listener| listener.type_.has_node_services());
     let per_broker = per_broker.flat_map(|listener| {
         cluster
-            .brokers()
+            .brokers_of(listener)
             .filter(|node| !adoption::has_load_balancer(cluster, listener, node))
             .map(move |node| node_listener(cluster, node, listener))
     });
 
     nodes.chain(bootstraps).chain(per_broker).collect()
+}
+
+/// Whether this is the listener's bootstrap Service, or one of its Services per broker.
+pub fn belongs_to(service: &Service, listener: &Listener) -> bool {
+    let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    ports.any(|port| port.name.as_ref() == Some(&listener.name))
 }
 
 /// Warns about listener fields that do not reach the load balancers of an adopted cluster.
@@ -73,8 +82,7 @@ pub fn warnings(cluster: &ValidatedCluster) -> Vec<String> {
 fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
     let mut ports = Vec::new();
     if node.is_broker() {
-        let internal = cluster.listeners.iter().filter(|l| l.type_ == ListenerType::Internal);
-        ports.extend(internal.map(|l| port(&l.name, l.port, None)));
+        ports.extend(internal_ports(cluster, node));
         ports.push(port("replication", names::REPLICATION_PORT, None));
     }
 
@@ -89,6 +97,53 @@ fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
     }
 
     service(super::node_metadata(cluster, node), node_selector(cluster, node), "ClusterIP", ports)
+}
+
+/// The ports of a broker's `internal` listeners. If two have the same number, the running one gets it.
+fn internal_ports(cluster: &ValidatedCluster, node: &Node) -> Vec<ServicePort> {
+    let changes = &cluster.listener_changes;
+    let current = cluster.listeners.iter().map(|listener| (listener, listener.name.clone()));
+    let old = changes.reachable(Some(node.id)).map(|listener| (listener, previous_port_name(listener)));
+    let mut listeners: Vec<_> =
+        current.chain(old).filter(|(listener, _)| listener.type_ == ListenerType::Internal).collect();
+    listeners.sort_by_key(|(listener, _)| !changes.serves(node.id, listener));
+
+    let mut ports: Vec<ServicePort> = Vec::new();
+    for (listener, name) in listeners {
+        if ports.iter().all(|taken| taken.port != listener.port) {
+            let target_port = Some(changes.target_port(listener, Some(node.id)));
+            ports.push(ServicePort { target_port, ..port(&name, listener.port, None) });
+        }
+    }
+    ports
+}
+
+/// The ports of a listener's own Service, for one broker or for bootstrapping. A previous port number stays,
+/// unless clients connect to a node port, which is the same for both.
+fn listener_ports(
+    cluster: &ValidatedCluster,
+    listener: &Listener,
+    broker: Option<NodeId>,
+    node_port: Option<i32>,
+) -> Vec<ServicePort> {
+    let changes = &cluster.listener_changes;
+    let mut ports = vec![port(&listener.name, listener.port, node_port)];
+    for old in changes.reachable(broker) {
+        if old.name == listener.name && old.port != listener.port && listener.type_ != ListenerType::Nodeport
+        {
+            ports.push(port(&previous_port_name(old), old.port, None));
+        }
+    }
+
+    for port in &mut ports {
+        port.target_port = Some(changes.target_port(listener, broker));
+    }
+    ports
+}
+
+/// No listener can have such a name.
+fn previous_port_name(listener: &Listener) -> String {
+    format!("{}-previous-{}", listener.name, listener.port)
 }
 
 /// The bootstrap Service that the operator uses.
@@ -114,7 +169,7 @@ fn bootstrap(cluster: &ValidatedCluster, listener: &Listener) -> Service {
     let name = names::bootstrap(&cluster.name, &listener.name);
     let metadata =
         with_user_metadata(super::metadata(cluster, name, names::labels(&cluster.name)), listener, None);
-    let ports = vec![port(&listener.name, listener.port, listener.node_port)];
+    let ports = listener_ports(cluster, listener, None, listener.node_port);
     listener_service(listener, metadata, broker_selector(cluster), ports)
 }
 
@@ -123,7 +178,7 @@ fn node_listener(cluster: &ValidatedCluster, node: &Node, listener: &Listener) -
     let name = names::node_listener(&node.name, &listener.name);
     let advertised = listener.broker_overrides(node.id);
     let metadata = with_user_metadata(super::metadata(cluster, name, labels), listener, advertised);
-    let ports = vec![port(&listener.name, listener.port, advertised.and_then(|a| a.node_port))];
+    let ports = listener_ports(cluster, listener, Some(node.id), advertised.and_then(|a| a.node_port));
     listener_service(listener, metadata, node_selector(cluster, node), ports)
 }
 

@@ -181,7 +181,7 @@ fn lines_requiring_restart(properties: &str) -> String {
 }
 
 /// Digest of everything that defines a running pod. The format container is excluded, because it runs once
-/// and has no later effect.
+/// and has no later effect. So is the variable with the listeners, which are in `properties` too.
 pub(super) fn pod_digest(
     template: &PodTemplateSpec,
     unknown_fields: Option<&Value>,
@@ -195,10 +195,19 @@ pub(super) fn pod_digest(
             .map(|list| list.into_iter().filter(|c| c.name != names::FORMAT_CONTAINER).collect::<Vec<_>>())
             .filter(|list| !list.is_empty());
     }
+    remove_listeners_variable(&mut template);
 
     match unknown_fields {
         None => digest(&json!([template, properties])),
         Some(unknown_fields) => digest(&json!([template, properties, unknown_fields])),
+    }
+}
+
+/// Removes the variable that repeats the property `listeners`, and that pods of earlier releases lack.
+pub fn remove_listeners_variable(template: &mut PodTemplateSpec) {
+    let containers = template.spec.iter_mut().flat_map(|spec| &mut spec.containers);
+    for broker in containers.filter(|container| container.name == names::BROKER_CONTAINER) {
+        broker.env.iter_mut().for_each(|env| env.retain(|variable| variable.name != names::LISTENERS));
     }
 }
 
@@ -436,6 +445,14 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
     };
     let advertised = env_from_config_map(node, names::ADVERTISED_LISTENERS, names::ADDRESSES);
 
+    // Services rely on the pod's port names. Its ConfigMap changes before the pod is replaced, and a container
+    // that restarts meanwhile must not bind other listeners to those ports.
+    let listeners = node.is_broker().then(|| EnvVar {
+        name: names::LISTENERS.to_owned(),
+        value: Some(super::properties::bound_listeners(cluster, node)),
+        ..EnvVar::default()
+    });
+
     // Half of the grace period is for waiting while other nodes still need this broker, and half for closing
     // its logs. It is set through a variable, which releases without this property ignore.
     let is_configured = configuration::all_properties(cluster, node).contains_key("ottla.stop.patience.ms");
@@ -455,6 +472,7 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
         .into_iter()
         .chain(pod_ip)
         .chain([cluster_id(cluster), advertised, security])
+        .chain(listeners)
         .chain(shutdown_delay)
         .chain(rack)
         .collect()

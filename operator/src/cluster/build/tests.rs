@@ -393,6 +393,7 @@ fn overrides_merge_by_name() {
         "OTTLA_CLUSTER_ID",
         "KAFKA_ADVERTISED_LISTENERS",
         names::SECURITY_PATH,
+        "KAFKA_LISTENERS",
         "KAFKA_OTTLA_STOP_PATIENCE_MS",
     ];
     assert_eq!(names, [&operator_variables[..], &["RUST_LOG"]].concat());

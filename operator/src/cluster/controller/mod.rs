@@ -259,6 +259,8 @@ async fn reconcile_cluster(
     // Record the spec before applying it, or a later fallback to the previous one would undo it.
     if rejection.is_none() {
         spec_record::write(cluster, &desired, observed, context).await?;
+    } else {
+        Box::pin(spec_record::update_listeners(cluster, &desired, observed, context)).await?;
     }
 
     dynamic_config::record_intent(cluster, &desired, context).await.map_err(ReconcileError::from)?;
@@ -356,7 +358,8 @@ async fn prepare_spec(
     check_policy(cluster, context)?;
 
     // Publishes an event for each skipped node ID. All later steps need the IDs.
-    let desired = act::node_ids::validate(cluster, observed, context).await??;
+    let mut desired = act::node_ids::validate(cluster, observed, context).await??;
+    Box::pin(spec_record::resolve_listeners(&mut desired, cluster, observed, context)).await?;
     // The listeners of the last valid spec are not new.
     if source == SpecSource::Current {
         spec::exposure::require_stated_security(cluster, &desired, observed)?;
@@ -441,7 +444,10 @@ async fn apply_network_policies(
     // Prefer the last valid spec. The new one may still be rejected, and the policies would then flap.
     let validate = |last| spec::validate(&last, observed, &context.default_image, ids::random).ok();
     let last = spec_record::read(cluster, observed, context).await?;
-    let last = last.filter(|last| check_policy(last, context).is_ok()).and_then(validate);
+    let mut last = last.filter(|last| check_policy(last, context).is_ok()).and_then(validate);
+    if let Some(last) = &mut last {
+        Box::pin(spec_record::resolve_listeners(last, cluster, observed, context)).await?;
+    }
 
     act::apply::network_policies(last.as_ref().unwrap_or(desired), observed, context).await?;
     Ok(())

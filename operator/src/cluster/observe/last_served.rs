@@ -74,6 +74,11 @@ impl LastReadySnapshot {
         &self.config
     }
 
+    /// The pod template.
+    pub fn template(&self) -> &PodTemplateSpec {
+        &self.set.template
+    }
+
     /// Whether the pod template mounts this PVC.
     pub fn mounts(&self, pvc: &str) -> bool {
         pod::mounts(self.set.template.spec.as_ref(), pvc)

@@ -2,6 +2,7 @@
 //! PVCs.
 
 pub mod backup;
+pub mod bound_ports;
 pub mod deployed;
 pub mod drill;
 mod inherited;

@@ -6,6 +6,7 @@ pub mod dynamic_config;
 pub mod ephemeral;
 pub mod finalization;
 pub mod min_isr_pins;
+pub mod node_ports;
 pub mod pause;
 pub mod quorum;
 pub mod reassignment;

@@ -60,9 +60,10 @@ fn exists(
         return true;
     }
 
-    let reported = resource.status.as_ref().map(|status| status.listeners.as_slice()).unwrap_or_default();
-    if !reported.is_empty() {
-        return reported.iter().any(|status| status.name == listener.name && status.type_ == listener.type_);
+    if let Some(status) = resource.status.as_ref().filter(|status| !status.listeners.is_empty()) {
+        let current = status.listeners.iter().map(|current| (&current.name, current.type_));
+        let old = status.old_listeners.iter().map(|old| (&old.name, old.type_));
+        return current.chain(old).any(|reported| reported == (&listener.name, listener.type_));
     }
 
     // Nothing records the listeners during an adoption, but the source's keep their advertised addresses.
@@ -189,11 +190,15 @@ mod tests {
             let mut resource = with_listener(&shortest(name, type_));
             let listeners =
                 json!([{"name": "old", "type": "nodeport"}, {"name": "inside", "type": "internal"}]);
-            resource.status = serde_json::from_value(json!({"listeners": listeners})).unwrap();
+            let old =
+                json!([{"name": "removed", "type": "nodeport", "port": 1, "brokers": [0], "tls": false}]);
+            let status = json!({"listeners": listeners, "oldListeners": old});
+            resource.status = serde_json::from_value(status).unwrap();
             problem(&resource, &observed).is_none()
         };
 
         assert!(is_exempt("old", "nodeport"));
+        assert!(is_exempt("removed", "nodeport"), "a broker still serves it");
         assert!(!is_exempt("new", "nodeport"));
         assert!(!is_exempt("old", "loadbalancer"));
         assert!(!is_exempt("inside", "nodeport"));

@@ -4,6 +4,7 @@
 //! The spec is saved in a ConfigMap. More users may write ConfigMaps than a `KafkaCluster`, so the saved spec
 //! is trusted only if its digest is in the cluster's status.
 
+use super::listener_changes::RecordedListener;
 use crate::cluster::observe::Observed;
 use kube::ResourceExt;
 use ottla_api::{DeletionPolicy, KafkaCluster, KafkaClusterSpec, cluster::Listener, rollout::Approval};
@@ -13,8 +14,10 @@ use std::collections::BTreeMap;
 const SPEC: &str = "spec";
 const UID: &str = "uid";
 const GENERATION: &str = "generation";
+const OLD_LISTENERS: &str = "oldListeners";
 
-type Data = BTreeMap<String, String>;
+/// The ConfigMap's data.
+pub type Data = BTreeMap<String, String>;
 
 /// The data of the ConfigMap that records the spec of `cluster`.
 pub fn data(cluster: &KafkaCluster) -> Data {
@@ -28,6 +31,27 @@ pub fn data(cluster: &KafkaCluster) -> Data {
         (GENERATION, cluster.metadata.generation.unwrap_or_default().to_string()),
     ];
     entries.map(|(key, value)| (key.to_owned(), value)).into()
+}
+
+/// `data` with the listeners that are not exposed as its spec says.
+pub fn with_listeners(mut data: Data, listeners: &[RecordedListener]) -> Data {
+    data.remove(OLD_LISTENERS);
+    if !listeners.is_empty() {
+        data.insert(OLD_LISTENERS.to_owned(), serde_json::to_string(listeners).unwrap_or_default());
+    }
+    data
+}
+
+/// The listeners as they were exposed when `saved_data` was written. `spec` is the one in it.
+pub fn listeners(saved_data: &Data, spec: KafkaClusterSpec) -> Vec<RecordedListener> {
+    let old = saved_data.get(OLD_LISTENERS).and_then(|text| serde_json::from_str(text).ok());
+    let mut all: Vec<RecordedListener> = old.unwrap_or_default();
+    for listener in spec.listeners {
+        if all.iter().all(|recorded| recorded.listener.name != listener.name) {
+            all.push(RecordedListener { listener, is_closed: false });
+        }
+    }
+    all
 }
 
 /// The SHA-256 digest of the ConfigMap's data.

@@ -10,6 +10,7 @@ pub mod exposure;
 mod hosts;
 pub mod identity;
 pub mod last_valid;
+pub mod listener_changes;
 mod mistakes;
 pub mod object_store;
 pub mod overrides;
@@ -71,8 +72,10 @@ pub struct ValidatedCluster {
     pub nodes: Vec<Node>,
     /// The initial voters, as a comma-separated list of `id@host:port:directory-id`.
     pub initial_voters: String,
-    /// `spec.listeners`, normalized.
+    /// `spec.listeners`, normalized. A held listener has its previous exposure.
     pub listeners: Vec<Listener>,
+    /// How the brokers' listeners differ from those, once [`listener_changes::resolve`] has compared them.
+    pub listener_changes: listener_changes::ListenerChanges,
     /// The ACL authorization settings. If `None`, every client has full access.
     pub authorization: Option<Authorization>,
     /// `spec.security`.

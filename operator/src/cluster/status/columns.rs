@@ -17,11 +17,13 @@ pub fn fill(status: &mut KafkaClusterStatus) {
         NOT_IN_FORCE,
         &status.conditions,
     );
+    let has_open_listener = status.old_listeners.iter().any(|old| !old.tls || old.authentication.is_none());
+    let is_pending = is_rejected || has_open_listener;
     status.security_state =
-        status.security.as_ref().map(|security| security_state(security, is_rejected).to_owned());
+        status.security.as_ref().map(|security| security_state(security, is_pending).to_owned());
 }
 
-fn security_state(security: &SecurityStatus, is_rejected: bool) -> &'static str {
+fn security_state(security: &SecurityStatus, is_pending: bool) -> &'static str {
     // TLS between the nodes says nothing about what clients can do.
     let for_clients = security.protections.iter().filter(|(name, _)| *name != protections::NODES);
     let modes: Vec<_> = for_clients.map(|(_, mode)| *mode).collect();
@@ -32,7 +34,7 @@ fn security_state(security: &SecurityStatus, is_rejected: bool) -> &'static str 
         "None"
     } else if modes.contains(&EnforcementMode::Absent) || !security.overrides.is_empty() {
         "Partial"
-    } else if is_rejected || !security.pending_nodes.is_empty() {
+    } else if is_pending || !security.pending_nodes.is_empty() {
         "Pending"
     } else {
         "Enforced"
@@ -65,6 +67,13 @@ mod tests {
             [true, false, true].map(|ready| json!({"id": 0, "name": "n", "pool": "p", "ready": ready}));
         assert_eq!(filled(json!({"nodes": nodes})).ready_nodes.as_deref(), Some("2/3"));
         assert_eq!(filled(json!({})), KafkaClusterStatus::default());
+    }
+
+    #[test]
+    fn security_is_pending_while_a_removed_plaintext_listener_serves() {
+        let old = json!({"name": "plain", "port": 9092, "type": "internal", "brokers": [0], "tls": false});
+        let status = json!({"security": {"protections": {"a.tls": "Enforced"}}, "oldListeners": [old]});
+        assert_eq!(filled(status).security_state.as_deref(), Some("Pending"));
     }
 
     #[test]

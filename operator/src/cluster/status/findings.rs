@@ -3,7 +3,6 @@
 use super::health::HealthProblem;
 use crate::cluster::{
     act::ActionOutcome,
-    build::address::Addresses,
     observe::{Observed, pod},
     spec::ValidatedCluster,
 };
@@ -11,7 +10,7 @@ use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Conditi
 use kube::ResourceExt;
 use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
-    cluster::{Listener, ListenerStatus, Mode, NodeStatus, ReplicationDefaults},
+    cluster::{Mode, NodeStatus, ReplicationDefaults},
     conditions::{Outcome, State},
     ids::NodeId,
     names,
@@ -103,7 +102,6 @@ impl<'a> StatusInputs<'a> {
         warnings.extend(quorum_warning(&self.voters, &observed.pods));
         warnings.extend(actions.security.warnings.iter().cloned());
 
-        let listener = |spec| listener(cluster, spec, observed, &actions.addresses);
         let defaults = cluster.replication_defaults;
         let is_deferred = cluster.mode == Mode::Paused
             || actions.restart.awaits_scaling
@@ -147,7 +145,8 @@ impl<'a> StatusInputs<'a> {
             restore: None,
             applied_backup: None,
             warnings,
-            listeners: cluster.listeners.iter().map(listener).collect(),
+            listeners: super::listeners::current(self),
+            old_listeners: super::listeners::old(self),
         }
     }
 }
@@ -216,21 +215,4 @@ fn rack_warning(cluster: &ValidatedCluster, observed: &Observed) -> Option<Strin
 
     let brokers = observed.pods.iter().filter(|pod| pod.labels().contains_key(names::BROKER));
     brokers.filter(|pod| cluster.rack_of(pod, observed).is_none()).find_map(warning)
-}
-
-fn listener(
-    cluster: &ValidatedCluster,
-    listener: &Listener,
-    observed: &Observed,
-    addresses: &Addresses,
-) -> ListenerStatus {
-    ListenerStatus {
-        name: listener.name.clone(),
-        type_: listener.type_,
-        bootstrap_servers: addresses.bootstrap(cluster, listener, observed),
-        security_protocol: Some(listener.security_protocol().name().to_owned()),
-        sasl_mechanism: listener.mechanisms().first().copied().map(str::to_owned),
-        trust_secret: listener.tls().then(|| names::trust_secret(&cluster.name)),
-        pending: addresses.pending(cluster, listener),
-    }
 }

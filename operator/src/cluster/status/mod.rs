@@ -7,6 +7,7 @@ mod drill;
 mod ephemeral;
 mod findings;
 mod health;
+mod listeners;
 mod nodes;
 pub mod operators;
 mod outage;
@@ -32,7 +33,6 @@ use kube::{Resource, runtime::events::EventType};
 use ottla_api::{
     KafkaClusterStatus,
     conditions::{ConditionType, Outcome, State},
-    ids::NodeId,
 };
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ pub async fn publish(
     let is_settled = reported.state == State::Ready && inputs.actions.restart.remaining.is_none();
     let until_finalization = finalize_features(&inputs, &mut status, is_settled, context).await;
 
-    let unreachable = listener_problem(&status, &inputs);
+    let unreachable = listeners::problem(&status, &inputs);
     let config_problem = inputs.actions.not_in_effect();
     let mut extra_conditions = vec![
         reporting::report_condition(
@@ -224,44 +224,6 @@ async fn finalize_features(
 
     status.finalization = result.status;
     result.wait
-}
-
-/// The reason and message if clients cannot reach every broker on every listener.
-fn listener_problem(
-    status: &KafkaClusterStatus,
-    inputs: &StatusInputs<'_>,
-) -> Option<(&'static str, String)> {
-    let pending = status.listeners.iter().filter(|listener| !listener.pending.is_empty());
-    let pending: Vec<_> = pending
-        .map(|listener| format!("listener {}: {}", listener.name, listener.pending.join(", ")))
-        .collect();
-    if !pending.is_empty() {
-        return Some((
-            inputs.actions.addresses.routes.reason().unwrap_or("AddressPending"),
-            pending.join("; "),
-        ));
-    }
-
-    let failures = |(id, error): (&NodeId, &String)| {
-        format!("failed to update the advertised listeners of node {id}: {error}; will retry")
-    };
-    let failures: Vec<_> = inputs.actions.address_updates.unreachable.iter().map(failures).collect();
-    if !failures.is_empty() {
-        return Some(("BrokerUnreached", failures.join("; ")));
-    }
-
-    if let Some(id) = inputs.actions.address_updates.expiring.first() {
-        let message = format!(
-            "node {id} presents a certificate that expires within two weeks, and has not loaded the \
-             renewed one from its Secret; check the node's log for the error"
-        );
-        return Some(("CertificateEnding", message));
-    }
-
-    let missing_certificates = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
-    let missing_certificates: Vec<_> =
-        inputs.actions.address_updates.awaiting_certificate.iter().map(missing_certificates).collect();
-    (!missing_certificates.is_empty()).then(|| ("CertificatePending", missing_certificates.join("; ")))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::{
 };
 use kube::ResourceExt;
 use ottla_api::{
+    ids::NodeId,
     names,
     rollout::{RolloutState, RolloutStatus},
 };
@@ -479,7 +480,7 @@ fn a_pending_listener_address_does_not_block_readiness() {
 
     let resource = crate::fixtures::cluster(|_| {});
     let problem = |status: &KafkaClusterStatus, actions: &ActionOutcome| {
-        listener_problem(status, &StatusInputs::new(&resource, &cluster, &observed, actions))
+        listeners::problem(status, &StatusInputs::new(&resource, &cluster, &observed, actions))
     };
     let (reason, message) = problem(&status, &actions).unwrap();
     assert_eq!(reason, "AddressPending");

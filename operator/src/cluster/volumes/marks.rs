@@ -158,7 +158,11 @@ mod tests {
         );
         owned.extend(workload.nodes.iter().map(|node| node.stateful_set.metadata.clone()));
         owned.extend(workload.nodes.into_iter().map(|node| node.config_map.metadata));
-        owned.extend(build::network_policy::build(&cluster, None).into_iter().map(|policy| policy.metadata));
+        owned.extend(
+            build::network_policy::build(&cluster, &Observed::default(), Default::default())
+                .into_iter()
+                .map(|policy| policy.metadata),
+        );
         owned.extend(
             build::pdb::build(&cluster, &observed, &Default::default()).into_iter().map(|pdb| pdb.metadata),
         );

@@ -129,7 +129,7 @@ pub fn has_listener(cluster: &KafkaCluster, type_: AuthenticationType) -> bool {
         .any(|auth| type_of(auth.type_) == Some(type_) || is_accepted(type_, &auth.mechanisms))
 }
 
-/// The listeners that have an address.
+/// The listeners that have an address. While one has none, clients can stay on the old ones.
 fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
     let bootstrap_servers = |listener: &Listener| {
         let mut statuses = cluster.status.iter().flat_map(|status| &status.listeners);
@@ -145,7 +145,21 @@ fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
         })
     };
 
-    cluster.spec.listeners.iter().filter_map(client_listener).collect()
+    let mut all: Vec<_> = cluster.spec.listeners.iter().filter_map(client_listener).collect();
+    if all.len() < cluster.spec.listeners.len() {
+        all.extend(cluster.status.iter().flat_map(|status| &status.old_listeners).filter_map(old_listener));
+    }
+    all
+}
+
+fn old_listener(old: &cluster::OldListenerStatus) -> Option<ClientListener> {
+    Some(ClientListener {
+        bootstrap: old.bootstrap_servers.clone()?,
+        uses_tls: old.tls,
+        user_type: old.authentication.and_then(type_of),
+        mechanisms: old.mechanisms.clone(),
+        is_internal: old.type_ == ListenerType::Internal,
+    })
 }
 
 fn type_of(type_: cluster::AuthenticationType) -> Option<AuthenticationType> {
@@ -195,6 +209,24 @@ mod tests {
         });
         assert!(has_listener(&cluster, ScramSha512) && !has_listener(&cluster, Tls));
         assert_eq!(credentials(&cluster), [AuthenticationType::ScramSha256]);
+    }
+
+    #[test]
+    fn clients_stay_on_a_renamed_listener_until_a_broker_has_the_new_one() {
+        let mut cluster = crate::fixtures::cluster(|spec| {
+            spec["listeners"] = json!([{"name": "new", "port": 9092, "type": "internal",
+                "authentication": {"type": "scram-sha-512"}}]);
+        });
+        let old = json!({"name": "old", "port": 9092, "type": "internal", "brokers": [0], "tls": false,
+            "authentication": "scram-sha-512", "bootstrapServers": "old:9092"});
+
+        for (address, expected) in [(None, "old:9092"), (Some("new:9092"), "new:9092")] {
+            let new = json!({"name": "new", "type": "internal", "bootstrapServers": address});
+            cluster.status =
+                serde_json::from_value(json!({"listeners": [new], "oldListeners": [old]})).unwrap();
+            let all = ClientListeners { listeners: listeners(&cluster), ..ClientListeners::default() };
+            assert_eq!(all.for_user_type(ScramSha512).unwrap().bootstrap, expected);
+        }
     }
 
     #[test]

@@ -113,7 +113,7 @@ impl RenewalInputs<'_> {
     /// certificate. ACME issuers leave out the root, and change their intermediate CA between renewals.
     pub(super) fn trust_anchors(&self, file: &SecurityFile, renewal: &mut Renewal) -> Vec<String> {
         let mut anchors = Vec::new();
-        for listener in &self.cluster.listeners {
+        for listener in self.cluster.exposed_listeners() {
             let chain = file.pem(&listener.name, CHAIN).unwrap_or_default();
             let Some((last, info)) = split_bundle(&chain).last() else { continue };
 

@@ -138,7 +138,7 @@ impl DistributedRevocations {
             ));
         }
 
-        let is_needed = cluster.listeners.iter().any(Listener::requires_client_certificates)
+        let is_needed = cluster.exposed_listeners().into_iter().any(Listener::requires_client_certificates)
             && self.list.subjects.values().any(|subject| subject.issued_before > 0);
         let expected_digest = fingerprint(self.list.to_string().as_bytes());
         let mut is_pending = self.is_corrected;

@@ -6,10 +6,17 @@
 
 use super::{is_adopted_by, warn_if_rejected};
 use crate::{
-    cluster::{build, observe::InheritedServices, spec::ValidatedCluster},
+    cluster::{
+        build,
+        observe::InheritedServices,
+        spec::{ValidatedCluster, listener_changes::OldListener},
+    },
     write::{WriteError, Writer, failed},
 };
-use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use k8s_openapi::{
+    api::core::v1::{ConfigMap, Service},
+    apimachinery::pkg::util::intstr::IntOrString,
+};
 use kube::{
     Api, ResourceExt,
     api::{ListParams, ObjectMeta},
@@ -39,7 +46,8 @@ pub(super) async fn maintain(
     let mut patches = Vec::new();
     for (name, service) in &live {
         if is_adopted_by(service, cluster) {
-            let copy = updated_copy(&cluster.name, service, copies.get(name));
+            let mut copy = updated_copy(&cluster.name, service, copies.get(name));
+            follow_old_listeners(&mut copy, &cluster.listener_changes.old);
             patches.extend(repair(service, &copy).map(|patch| (name, patch)));
             copies.insert(name.clone(), copy);
         } else if service.labels().get(names::CLUSTER) == Some(&cluster.name)
@@ -169,23 +177,57 @@ fn updated_copy(cluster: &str, live: &Service, previous: Option<&Service>) -> Se
     Service { metadata, spec: Some(spec), status: None }
 }
 
-/// The merge patch that gives `live` the labels and the selector of its copy.
+/// Points each port whose listener gives up its number to that listener's name, so that the Service never
+/// leads to the next listener with that number.
+fn follow_old_listeners(service: &mut Service, old_listeners: &[OldListener]) {
+    for port in service.spec.iter_mut().flat_map(|spec| spec.ports.iter_mut().flatten()) {
+        let target = port.target_port.clone().unwrap_or(IntOrString::Int(port.port));
+        if let Some(old) = old_listeners.iter().find(|old| IntOrString::Int(old.listener.port) == target) {
+            port.target_port = Some(IntOrString::String(names::container_port(&old.listener.name)));
+        }
+    }
+}
+
+/// The merge patch that gives `live` the labels, the selector and the ports of its copy.
 fn repair(live: &Service, copy: &Service) -> Option<Value> {
     let metadata = json!({"resourceVersion": live.resource_version(), "labels": copy.labels()});
+    let ports = &copy.spec.as_ref()?.ports;
     if selector(live) == selector(copy) {
+        if live.spec.as_ref().is_some_and(|spec| spec.ports != *ports) {
+            return Some(json!({"metadata": metadata, "spec": {"ports": ports}}));
+        }
         return (live.labels() != copy.labels()).then(|| json!({"metadata": metadata}));
     }
 
     let desired = selector(copy)?;
     let keys = selector(live).into_iter().flat_map(BTreeMap::keys).chain(desired.keys());
     let changes: BTreeMap<_, _> = keys.map(|key| (key, desired.get(key))).collect();
-    let ports = &copy.spec.as_ref()?.ports;
     Some(json!({"metadata": metadata, "spec": {"selector": changes, "ports": ports}}))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_service_follows_its_listener_to_another_port() {
+        let ports = json!([{"port": 9092, "targetPort": 9092}, {"port": 9094, "targetPort": 9094}]);
+        let live: Service =
+            serde_json::from_value(json!({"metadata": {}, "spec": {"ports": ports}})).unwrap();
+        let old = OldListener {
+            listener: crate::fixtures::cluster(|_| {}).spec.listeners.remove(1),
+            state: crate::cluster::spec::listener_changes::OldState::Moved,
+            brokers: [ottla_api::ids::NodeId(0)].into(),
+        };
+
+        let mut copy = live.clone();
+        assert_eq!(repair(&live, &copy), None);
+        follow_old_listeners(&mut copy, &[old]);
+        assert_eq!(
+            repair(&live, &copy).unwrap()["spec"]["ports"],
+            json!([{"port": 9092, "targetPort": 9092}, {"port": 9094, "targetPort": "external"}])
+        );
+    }
 
     #[test]
     fn a_copy_keeps_node_ports_and_source_ranges_and_stays_headless() {

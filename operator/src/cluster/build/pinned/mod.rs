@@ -24,6 +24,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const ROLES: &str = "process.roles=";
+const LISTENERS: &str = "listeners=";
 
 /// The revision from which a node is repaired while it must not receive the pending change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +48,8 @@ impl Workload {
             let mut map = node.config_map.clone();
             if !nodes_to_update.contains(&node.id) {
                 let deployed = deployed_config(node, repairs.get(&node.id).copied(), observed)?;
-                map.data = Some(refresh_addresses(&deployed, map.data.as_ref()?)?);
+                let existing = config_map(node, observed).and_then(|existing| existing.data.as_ref());
+                map.data = Some(refresh_addresses(&deployed, existing, map.data.as_ref()?)?);
             }
             Some(map)
         };
@@ -133,9 +135,10 @@ fn deployed_config(
 
 /// The ConfigMap data of a node that the rollout has not reached. It keeps the old properties, but with the
 /// current controller list, because all controllers may have been replaced. The advertised addresses are
-/// updated too, unless they were rendered for different roles.
+/// updated too, unless they were rendered for different roles or listeners.
 fn refresh_addresses(
     before: &BTreeMap<String, String>,
+    existing: Option<&BTreeMap<String, String>>,
     rendered: &BTreeMap<String, String>,
 ) -> Option<BTreeMap<String, String>> {
     let old = before.get(names::CONFIG_FILE)?;
@@ -145,6 +148,10 @@ fn refresh_addresses(
     let mut data = rendered.clone();
     if line(old, ROLES) != line(new, ROLES) {
         data.extend(before.get_key_value(names::ADDRESSES).map(|(key, value)| (key.clone(), value.clone())));
+    } else if bound_listeners(before) != bound_listeners(rendered) {
+        // The last ready revision can have older addresses than the ConfigMap.
+        let previous = existing.filter(|existing| bound_listeners(existing) == bound_listeners(before));
+        data.insert(names::ADDRESSES.to_owned(), merge_addresses(previous.unwrap_or(before), rendered));
     }
 
     let properties = match (line(old, CONTROLLERS), line(new, CONTROLLERS)) {
@@ -153,6 +160,25 @@ fn refresh_addresses(
     };
     data.insert(names::CONFIG_FILE.to_owned(), properties);
     Some(data)
+}
+
+/// The entries of `listeners`, such as `INTERNAL://:9092`.
+fn bound_listeners(data: &BTreeMap<String, String>) -> Vec<&str> {
+    let properties = data.get(names::CONFIG_FILE).map_or("", String::as_str);
+    let value = properties.lines().find_map(|line| line.strip_prefix(LISTENERS));
+    value.unwrap_or_default().split(',').collect()
+}
+
+/// An address for each listener of `previous`. It is the `rendered` one, unless the listener was changed.
+fn merge_addresses(previous: &BTreeMap<String, String>, rendered: &BTreeMap<String, String>) -> String {
+    let rendered_listeners = bound_listeners(rendered);
+    let mut merged = Vec::new();
+    for listener in bound_listeners(previous) {
+        let source = if rendered_listeners.contains(&listener) { rendered } else { previous };
+        let mut addresses = source.get(names::ADDRESSES).map_or("", String::as_str).split(',');
+        merged.extend(addresses.find(|address| address.split(':').next() == listener.split(':').next()));
+    }
+    merged.join(",")
 }
 
 /// The comma-separated IDs of the log directories that a pod with this template must format first.

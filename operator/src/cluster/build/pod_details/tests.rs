@@ -60,13 +60,13 @@ fn fields() -> Vec<(&'static str, Value, &'static str, Value)> {
         (
             "env",
             json!([{"name": "RUST_LOG", "value": "debug"}]),
-            "/spec/containers/0/env/5",
+            "/spec/containers/0/env/6",
             json!({"name": "RUST_LOG", "value": "debug"}),
         ),
         (
             "env",
             json!([{"name": "KAFKA_SSL_KEY_PASSWORD", "valueFrom": secret}]),
-            "/spec/containers/0/env/5/valueFrom",
+            "/spec/containers/0/env/6/valueFrom",
             secret,
         ),
         (

@@ -1,7 +1,7 @@
 //! Lists the fields that a restart will change in a node. Configuration values are omitted, because they may
 //! be secret.
 
-use crate::cluster::build::NodeWorkload;
+use crate::cluster::build::{NodeWorkload, stateful_set};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod, PodTemplateSpec},
@@ -73,8 +73,8 @@ fn diff_properties(existing: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<St
     keys.into_iter().map(|key| format!("config {key}")).collect()
 }
 
-/// Strips the parts that cause no restart: the operator's digests, the default container and the one-time
-/// format step.
+/// Strips the parts that cause no restart: the operator's digests, the default container, the one-time
+/// format step, and the variable that repeats the property `listeners`.
 fn comparable(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
     if let Some(annotations) = template.metadata.as_mut().and_then(|metadata| metadata.annotations.as_mut()) {
@@ -84,6 +84,7 @@ fn comparable(template: &PodTemplateSpec) -> Value {
     if let Some(containers) = template.spec.as_mut().and_then(|spec| spec.init_containers.as_mut()) {
         containers.retain(|container| container.name != names::FORMAT_CONTAINER);
     }
+    stateful_set::remove_listeners_variable(&mut template);
     serde_json::to_value(template).unwrap_or_default()
 }
 

@@ -107,6 +107,7 @@ pub fn validate(
         .concat(),
         nodes,
         listeners: cluster.spec.listeners.iter().map(Listener::normalized).collect(),
+        listener_changes: super::listener_changes::ListenerChanges::default(),
         config,
         loggers: cluster.spec.loggers.iter().map(|(k, v)| (k.clone(), v.as_str().to_owned())).collect(),
         network_policies: cluster.spec.network_policies,

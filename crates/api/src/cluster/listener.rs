@@ -495,6 +495,7 @@ pub struct Advertised {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kube::CustomResourceExt;
 
     fn manifest(type_: &str, security: &Value) -> Value {
         let mut listener = json!({"name": "a", "port": 9094, "type": type_, "protocol": "PLAINTEXT"});
@@ -521,8 +522,10 @@ mod tests {
 
     #[test]
     fn only_none_among_the_types_of_the_schema_is_anonymous() {
-        let schema = schemars::schema_for!(Listener).to_value();
-        let types = schema["$defs"]["Authentication"]["properties"]["type"]["enum"].as_array().unwrap();
+        let crd = json!(crate::KafkaCluster::crd());
+        let spec = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+        let fields = &spec["properties"]["listeners"]["items"]["properties"];
+        let types = fields["authentication"]["properties"]["type"]["enum"].as_array().unwrap();
         assert_eq!(types.len(), 6);
 
         for type_ in types {
@@ -530,7 +533,7 @@ mod tests {
             let listener = Listener::deserialize(manifest("internal", &security)).unwrap();
             assert_eq!(listener.authentication().is_none(), type_ == "none", "{type_}");
         }
-        assert_eq!(schema["properties"]["tls"].get("default"), None);
+        assert_eq!(fields["tls"].as_object().unwrap().get("default"), None);
     }
 
     #[test]

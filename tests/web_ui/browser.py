@@ -18,7 +18,8 @@ OPTIONS = [
     "--disable-lcd-text",
     "--remote-debugging-pipe",
 ]
-DESKTOP, PHONE = 1366, 390
+DESKTOP, TABLET, PHONE = 1366, 800, 390
+IS_LOADED = "document.querySelector('main[aria-busy=false]')"
 
 
 class Browser:
@@ -81,10 +82,15 @@ class Browser:
         self.call("Emulation.setDeviceMetricsOverride", width=width, height=800, deviceScaleFactor=1, mobile=False)
         for step, is_loaded in (
             ("about:blank", "!document.querySelector('main')"),
-            (url, "document.querySelector('main p, #error:not(:empty)')"),
+            (url, IS_LOADED),
         ):
             self.call("Page.navigate", url=step)
             self.until(is_loaded)
+
+    def reload(self):
+        self.evaluate("document.querySelector('main').remove()")
+        self.call("Page.reload")
+        self.until(IS_LOADED)
 
     def text(self, selector="main"):
         """The visible text, with tabs between table cells."""

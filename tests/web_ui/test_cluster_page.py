@@ -1,6 +1,7 @@
 """The page of one cluster, in each state."""
 
 import pytest
+from browser import DESKTOP, PHONE
 
 pytestmark = pytest.mark.fast
 
@@ -32,6 +33,7 @@ def test_a_healthy_cluster(browser, show):
         "Active controller": "node 1",
         "Security": "Secured",
         "First certificate expiry": "in 64 days",
+        "Bootstrap servers (internal)": "orders-internal.shop.svc:9092",
         "Object store": "Reachable",
         "Remote size": "3.0 TiB",
         "Upload lag": "1.0 GiB in 1 segment",
@@ -56,10 +58,59 @@ def test_a_degraded_cluster(browser, show):
     assert "scratch-0\tnone (offline)" in text and "payments-0\t" not in text
     browser.click("details:not([open]) summary")
     assert "payments-0\t0\t0, 1\t2" in browser.text() and "Showing 50 of 60" in browser.text()
-    assert browser.texts("p.warn") == ["audit, scratch"]
+    assert browser.texts("p.warn:not(.problem)") == ["audit, scratch"]
     first = [("User (first to expire)", "in 2 days", "billing-app"), ("Listener", "in 5 days", "internal")]
     assert columns(browser.table("Certificate")[:2], "Certificate", "Expires", "Secret, listener or user") == first
     assert "at 10.1.2.3" in text and "ada-lovelace: Read on topic payroll" in text
+
+
+def test_failures_and_warnings_stand_out_more_than_the_note_on_security(browser, operator, show):
+    status = operator.responses["/clusters/shop/payments"]["status"]
+    status["security"] = operator.responses["/clusters/analytics/clicks"]["status"]["security"]
+    show("shop/payments")
+
+    assert browser.texts(".problem.bad > b") == ["PodFailing:", "Resources with problems:"]
+    assert browser.texts(".problem.warn > b") == ["SingleReplica:", "Warning:"]
+    style = "[...document.querySelectorAll('p')].filter((it) => /^(PodFailing|This cluster is unsec)/.test(it.textContent))"
+    failure, note = browser.evaluate(f"{style}.map((it) => getComputedStyle(it).backgroundColor)")
+    assert failure != note == "rgba(0, 0, 0, 0)"
+
+
+def test_the_top_of_the_page_counts_the_resources_with_problems(browser, show):
+    assert "Resources with problems" not in show("shop/orders")
+    text = show("shop/payments")
+    assert text.index("Resources with problems: 1 topic, 1 user, 1 connector") < text.index("Version")
+
+    browser.click(".problem a")
+    browser.until("document.querySelector('tbody')?.textContent.includes('LimitExceeded')")
+
+
+@pytest.mark.parametrize(
+    "name, change, expected",
+    [
+        ("shop/orders", {"groups": None, "isCollectingLag": True}, "Collecting lag…"),
+        ("shop/orders", {"groups": None}, "Unknown: no broker has reported its groups."),
+        ("shop/orders", {"groups": None, "isCollectingLag": True, "isStandby": True}, "Unknown: only the leader"),
+        ("shop/orders", {"groups": {"count": 0, "named": [], "isPartial": False}}, "None"),
+        ("shop/orders", {"groups": {"count": 0, "named": [], "isPartial": True}}, "Some brokers sent incomplete data."),
+        ("staging/replay", {}, "Unknown: the cluster is hibernated."),
+    ],
+)
+def test_unknown_lag_differs_from_no_groups(operator, show, name, change, expected):
+    operator.responses[f"/clusters/{name}"] |= change
+    assert f"Consumer groups\n\n{expected}" in show(name)
+
+
+@pytest.mark.parametrize("width", [DESKTOP, PHONE])
+def test_a_line_breaks_only_between_addresses(browser, operator, width):
+    servers = ",".join(f"192.168.100.{host}:32192" for host in range(100, 112))
+    operator.responses["/clusters/shop/orders"]["status"]["listeners"][0]["bootstrapServers"] = servers
+    browser.open(f"{operator.url}#/shop/orders", width)
+
+    lines = "(it) => { const range = new Range(); range.selectNodeContents(it); return range.getClientRects().length }"
+    assert browser.evaluate(f"[...document.querySelectorAll('.addresses span')].map({lines})") == [1] * 24
+    browser.evaluate("getSelection().selectAllChildren(document.querySelector('.addresses'))")
+    assert browser.evaluate("getSelection().toString()") == servers
 
 
 def test_an_expanded_list_stays_open_and_an_expired_certificate_is_marked(browser, operator, show):
@@ -126,6 +177,22 @@ def test_a_cluster_with_a_gap_in_its_security_is_not_shown_as_secured(browser, o
     assert facts(browser)["Security"] == summary and browser.texts("dd .warn") == [summary]
 
 
+@pytest.mark.parametrize("authentication, summary", [(None, "Partly secured"), ("tls", "Secured")])
+def test_an_old_listener_counts_until_the_restart(browser, operator, show, authentication, summary):
+    old = {"name": "legacy", "type": "internal", "tls": True, "authentication": authentication}
+    operator.responses["/clusters/shop/orders"]["status"]["oldListeners"] = [old]
+    show("shop/orders")
+    assert facts(browser)["Security"] == summary
+    expected = ("legacy (until the restart)", "Enforced" if authentication else "Disabled")
+    assert columns(browser.table("Name"), "Name", "Authentication")[1] == expected
+
+
+def test_the_default_status_of_the_crd_counts_as_no_status(operator, show):
+    without = show("staging/new")
+    operator.responses["/clusters/staging/new"]["status"] = {"observedGeneration": -1}
+    assert show("staging/new") == without
+
+
 def test_an_unsecured_cluster_is_marked(browser, show):
     show("analytics/clicks")
     assert browser.texts("dd .warn") == ["Unsecured"]
@@ -136,6 +203,7 @@ def test_the_view_of_other_pods(operator, show):
     operator.responses = operator.redacted
     text = show("shop/payments")
     assert "PodFailing: (use kubectl port-forward to see the message)" in text and "User (first to expire)" in text
+    assert "Resources with problems: 1 topic, 1 user, 1 connector" in text and "TaskFailed" in text
     assert not [it for it in ("10.1.2.3", "ada-lovelace", "payroll", "billing-app", "CN=root") if it in text]
 
 
@@ -179,7 +247,7 @@ def test_restore_points_and_a_failed_drill(browser, operator, show):
 
 
 def test_connectors_with_problems_come_first(browser, operator, show):
-    assert "Kafka Connect" not in show("shop/payments")
+    assert "Kafka Connect" not in show("shop/orders")
 
     ready = {"isReady": True, "isProgressing": False, "isDegraded": False, "reason": "Ready"}
     failed = ready | {"isReady": False, "isDegraded": True, "reason": "TaskFailed"}
@@ -191,7 +259,18 @@ def test_connectors_with_problems_come_first(browser, operator, show):
     operator.responses["/clusters/shop/orders"]["connects"] = [connect]
 
     assert "team/pipes: 2 of 2 workers healthy. Ready" in show("shop/orders")
+    command = "kubectl -n team describe kafkaconnectors.ottla.dev orders"
     assert columns(browser.table("Connector"), "Connector", "Class", "Status", "Running tasks", "Lag (records)", "Restarts") == [
-        ("orders", "<b>Source</b>", "TaskFailed", "1/2", "", "3"),
+        ("orders", "<b>Source</b>", f"TaskFailedFor the message, run {command}", "1/2", "", "3"),
         ("archive", "JdbcSink", "Ready", "2/2", "1,200", "0"),
+    ]
+
+
+def test_failed_workers_and_connectors_have_the_command_that_shows_their_message(browser, operator, show):
+    (connect,) = operator.responses["/clusters/shop/payments"]["connects"]
+    connect["workers"]["health"] |= {"isDegraded": True, "reason": "WorkerUnhealthy"}
+    show("shop/payments")
+    assert browser.texts(".command") == [
+        "kubectl -n returns describe kafkaconnects.ottla.dev pipes",
+        "kubectl -n returns describe kafkaconnectors.ottla.dev ledger",
     ]

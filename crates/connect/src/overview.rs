@@ -1,7 +1,7 @@
 //! A summary of every `KafkaConnect` and its connectors, for the metrics and the web UI. Only the operator
 //! instance with the Lease has one.
 
-use crate::{resource::Parsed, workers::admission::ConnectKey};
+use crate::workers::admission::ConnectKey;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 use ottla_api::{
@@ -75,19 +75,22 @@ impl Overview {
         matching.map(Arc::unwrap_or_clone).collect()
     }
 
-    pub(crate) fn set<'a>(
+    /// Replaces the summary of the `KafkaConnect` with this namespace and name.
+    pub fn set<'a>(
         &self,
-        key: &ConnectKey,
+        namespace: &str,
+        name: &str,
         connect: Option<&KafkaConnect>,
-        connectors: impl Iterator<Item = &'a Parsed<KafkaConnector>>,
+        connectors: impl Iterator<Item = &'a KafkaConnector>,
     ) {
+        let key = ConnectKey { namespace: namespace.to_owned(), name: name.to_owned() };
         let summary = ConnectSummary {
             namespace: key.namespace.clone(),
             name: key.name.clone(),
             workers: connect.map(WorkersSummary::of),
-            connectors: connectors.map(|parsed| ConnectorSummary::of(&parsed.resource)).collect(),
+            connectors: connectors.map(ConnectorSummary::of).collect(),
         };
-        self.0.lock().insert(key.clone(), Arc::new(summary));
+        self.0.lock().insert(key, Arc::new(summary));
     }
 
     pub(crate) fn remove(&self, key: &ConnectKey) {
@@ -96,6 +99,18 @@ impl Overview {
 
     fn all(&self) -> Vec<Arc<ConnectSummary>> {
         self.0.lock().values().cloned().collect()
+    }
+}
+
+impl ConnectSummary {
+    /// Whether the `KafkaConnect` has the condition `Degraded`.
+    pub fn is_degraded(&self) -> bool {
+        self.workers.as_ref().is_some_and(|workers| workers.health.is_degraded)
+    }
+
+    /// The number of its connectors that have the condition `Degraded`.
+    pub fn degraded_connectors(&self) -> usize {
+        self.connectors.iter().filter(|connector| connector.health.is_degraded).count()
     }
 }
 

@@ -121,9 +121,7 @@ async fn lag_loop(context: &Context) {
             let is_complete = reports.len() == cluster.brokers.len();
             let lags =
                 (!reports.is_empty()).then(|| lag::combine(reports.into_values().collect(), is_complete));
-            context
-                .clusters
-                .update_stats(&cluster.key, |stats| stats.lags = lags.map(|lags| (Instant::now(), lags)));
+            context.clusters.update_stats(&cluster.key, |stats| stats.lags = Some((Instant::now(), lags)));
         }
         tokio::time::sleep(LAG_POLL_INTERVAL).await;
     }

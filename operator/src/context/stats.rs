@@ -19,8 +19,8 @@ pub struct ClusterStats {
     pub hanging_transactions: Option<BTreeSet<LateTransaction>>,
     /// Traffic samples, oldest first.
     pub rates: VecDeque<Rates>,
-    /// Consumer lag, with the time of the poll.
-    pub lags: Option<(Instant, Lags)>,
+    /// The time of the last poll for consumer lag, and its result if any broker responded.
+    pub lags: Option<(Instant, Option<Lags>)>,
     /// Disk usage by node ID.
     pub disks: BTreeMap<i32, Vec<Disk>>,
     /// By node ID, as of the last reconciliation.

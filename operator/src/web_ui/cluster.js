@@ -4,13 +4,28 @@
 // The table of nodes has the details of these reasons.
 const NODE_REASONS = ["Ready", "RolloutHeld", "Restarting"];
 
+// A box that stands out more than colored text. Only the tones "bad" and "warn" get one.
+function problem(tone, label, ...content) {
+  return element("p", ["bad", "warn"].includes(tone) ? `problem ${tone}` : "", element("b", "", label), " ", ...content);
+}
+
 // Several conditions can have the same reason and message.
 function problems(cluster) {
-  if (cluster.invalid) return [labeled("The operator cannot parse this KafkaCluster:", cluster.invalid)];
-  if (!conditionsOf(cluster).length) return [element("p", "", "The operator has not reconciled this cluster yet. If this persists, check its log.")];
+  if (cluster.invalid) return [problem("bad", "The operator cannot parse this KafkaCluster:", cluster.invalid)];
+  if (!isReconciled(cluster)) return [element("p", "", "The operator has not reconciled this cluster yet. If this persists, check its log.")];
   const relevant = conditionsOf(cluster).filter((it) => it.message && !NODE_REASONS.includes(it.reason));
   const distinct = new Map(relevant.map((it) => [`${it.reason} ${it.message}`, it]));
-  return [...[...distinct.values()].map((it) => labeled(`${it.reason}:`, it.message)), ...(cluster.status.warnings ?? []).map((it) => labeled("Warning:", it))];
+  const state = stateOf(cluster);
+  const toneOf = (it) => (it.reason === state.reason ? state.tone : isFailing(it) ? "warn" : "");
+  const warnings = (cluster.status.warnings ?? []).map((it) => problem("warn", "Warning:", it));
+  return [...[...distinct.values()].map((it) => problem(toneOf(it), `${it.reason}:`, it.message)), ...warnings];
+}
+
+// The lists and the section Kafka Connect show these resources first.
+function resourceProblems(cluster) {
+  const item = ({ kind, text }) => (kind in TABS ? link(`#/${cluster.namespace}/${cluster.name}/${kind}`, text) : text);
+  const items = problemCounts(cluster).flatMap((it) => [", ", item(it)]).slice(1);
+  return items.length ? [problem("bad", "Resources with problems:", ...items)] : [];
 }
 
 const SECURITY_GAPS = {
@@ -29,7 +44,7 @@ function factList(all) {
 }
 
 function facts(cluster) {
-  if (!cluster.status) return [];
+  if (!isReconciled(cluster)) return [];
   const all = {
     Version: versionOf(cluster),
     "Metadata version": cluster.metadataVersion ? plain(cluster.metadataVersion) : absent(cluster),
@@ -38,6 +53,12 @@ function facts(cluster) {
     "First certificate expiry": firstExpiryOf(cluster),
   };
   return [factList(all)];
+}
+
+function bootstrapServers({ status }) {
+  const known = (status?.listeners ?? []).filter((it) => it.bootstrapServers);
+  const fact = (it) => element("div", "", element("dt", "", `Bootstrap servers (${it.name})`), element("dd", "", addresses(it.bootstrapServers)));
+  return known.length ? [element("dl", "bootstrap", ...known.map(fact))] : [];
 }
 
 function throughput(cluster) {
@@ -124,7 +145,7 @@ function partitionList({ count: total, named }, noun) {
 function partitions(cluster) {
   const all = cluster.partitions;
   if (!all) {
-    const isExpected = !cluster.status || cluster.isStandby || stateOf(cluster).text === "Hibernated";
+    const isExpected = !isReconciled(cluster) || cluster.isStandby || stateOf(cluster).text === "Hibernated";
     return isExpected ? [] : [heading("Partitions"), note("Unknown: the operator has no current metadata from the controllers.")];
   }
   return [
@@ -199,28 +220,39 @@ function backups(cluster) {
   return [heading("Backup"), factList(all), ...(backup?.location ? [labeled("Location:", backup.location)] : [])];
 }
 
-function consumerGroups({ groups }) {
-  if (!groups || !(groups.count || groups.isPartial)) return [];
+function whyLagIsMissing(cluster) {
+  if (cluster.isStandby) return "Unknown: only the leader collects lag.";
+  if (stateOf(cluster).text === "Hibernated") return "Unknown: the cluster is hibernated.";
+  return cluster.isCollectingLag ? "Collecting lag…" : "Unknown: no broker has reported its groups.";
+}
+
+function consumerGroups(cluster) {
+  const { groups } = cluster;
+  if (!isReconciled(cluster)) return [];
+  if (!groups) return [heading("Consumer groups"), note(whyLagIsMissing(cluster))];
+  if (!groups.count && !groups.isPartial) return [heading("Consumer groups"), element("p", "", "None")];
   const largest = groups.named[0]?.lag || 1;
   const lag = (it) => element("div", "meter", bar("", 0, it.lag / largest), count(it.lag));
   const rows = groups.named.map((it) => row("", wrapping(it.name), `${it.members}`, lag(it), wrapping(it.topic)));
   return [
     heading("Consumer groups"),
-    table(["Group", "Members", "Lag (records)", "Topic with the largest lag"], rows),
+    ...(rows.length ? [table(["Group", "Members", "Lag (records)", "Topic with the largest lag"], rows)] : []),
     ...omitted(groups.count, rows.length, "group"),
     ...(groups.isPartial ? [note("Some brokers sent incomplete data. Groups may be missing, and the lag may be larger.")] : []),
   ];
 }
 
-function connectHealth({ isReady, isProgressing, isDegraded, reason }) {
+// The operator leaves out the messages, because they can quote a tenant's data.
+function connectHealth({ isReady, isProgressing, isDegraded, reason }, ...resource) {
   const tone = isDegraded ? (isReady ? "warn" : "bad") : isProgressing ? "busy" : "";
-  return colored({ tone, text: reason || "Not reconciled" });
+  const hasMessage = isDegraded || isProgressing;
+  return [colored({ tone, text: reason || "Not reconciled" }), ...(hasMessage ? [describeCommand(...resource)] : [])];
 }
 
-function connectorRow({ name, class: className, state, tasks, runningTasks, restarts, lag, health }) {
+function connectorRow({ name, class: className, state, tasks, runningTasks, restarts, lag, health }, namespace) {
   const simpleName = Object.assign(wrapping(className.split(".").pop()), { title: className });
   const cells = [state ?? "", `${runningTasks}/${tasks}`, lag === null ? "" : count(lag), count(restarts)];
-  return row("", wrapping(name), simpleName, connectHealth(health), ...cells);
+  return row("", wrapping(name), simpleName, wrapping(...connectHealth(health, "kafkaconnectors", namespace, name)), ...cells);
 }
 
 // Connectors with problems come first.
@@ -228,9 +260,9 @@ function kafkaConnect({ connects = [] }) {
   const titles = ["Connector", "Class", "Status", "State", "Running tasks", "Lag (records)", "Restarts"];
   const sections = connects.flatMap(({ namespace, name, workers, connectors }) => {
     const summary = labeled(`${namespace}/${name}:`, `${workers.healthy} of ${plural(workers.desired, "worker")} healthy. `);
-    summary.append(connectHealth(workers.health));
+    summary.append(...connectHealth(workers.health, "kafkaconnects", namespace, name));
     const shown = connectors.toSorted((a, b) => b.health.isDegraded - a.health.isDegraded).slice(0, 50);
-    const rows = shown.length ? [table(titles, shown.map(connectorRow))] : [];
+    const rows = shown.length ? [table(titles, shown.map((it) => connectorRow(it, namespace)))] : [];
     return [summary, ...rows, ...omitted(connectors.length, shown.length, "connector")];
   });
   return sections.length ? [heading("Kafka Connect"), ...sections] : [];
@@ -261,12 +293,19 @@ function stage(status, setting, whenAbsent = "Disabled") {
   return colored(stages[status.security?.protections[setting]] ?? UNKNOWN);
 }
 
+// Brokers serve it until they restart.
+function oldListenerRow({ name, type, bootstrapServers, tls, authentication }) {
+  const address = bootstrapServers ? wrapping(addresses(bootstrapServers)) : "";
+  return row("", `${name} (until the restart)`, type, address, "", "", ...[tls, authentication].map((it) => (it ? "Enforced" : "Disabled")));
+}
+
 function listeners({ status }) {
   const rows = (status?.listeners ?? []).map((it) => {
     const stages = ["tls", "authentication"].map((setting) => stage(status, `${it.name.toLowerCase()}.${setting}`));
-    const address = it.bootstrapServers ? wrapping(element("code", "", it.bootstrapServers)) : colored({ tone: "note", text: "pending" });
+    const address = it.bootstrapServers ? wrapping(addresses(it.bootstrapServers)) : colored({ tone: "note", text: "pending" });
     return row("", it.name, it.type, address, it.securityProtocol ?? "", it.saslMechanism ?? "", ...stages);
   });
+  rows.push(...(status?.oldListeners ?? []).map(oldListenerRow));
   const titles = ["Name", "Type", "Bootstrap servers", "Protocol", "SASL mechanism", "TLS", "Authentication"];
   return rows.length ? [heading("Listeners"), table(titles, rows)] : [];
 }
@@ -306,14 +345,16 @@ function certificates(cluster) {
 }
 
 const SECTIONS = [
-  standbyNote, problems, unsecuredNote, facts, throughput, nodes, partitions, singleReplicaTopics, tieredStorage, backups, consumerGroups, kafkaConnect,
-  rollingRestarts, listeners, security, certificates,
+  standbyNote, problems, resourceProblems, unsecuredNote, facts, bootstrapServers, throughput, nodes, partitions, singleReplicaTopics, tieredStorage,
+  backups, consumerGroups, kafkaConnect, rollingRestarts, listeners, security, certificates,
 ];
+
+const TABS = { "": "Cluster", topics: "Topics", users: "Users" };
 
 // The links between the pages of a cluster. `current` is "", "topics" or "users".
 function tabs(cluster, current) {
   const tab = ([page, title]) => (page === current ? element("b", "", title) : link(`#/${cluster}${page && `/${page}`}`, title));
-  return element("nav", "", ...Object.entries({ "": "Cluster", topics: "Topics", users: "Users" }).map(tab));
+  return element("nav", "", ...Object.entries(TABS).map(tab));
 }
 
 // Each section has its own element, so that one that appears does not make the others redraw.

@@ -27,12 +27,26 @@ const colored = ({ tone, text }) => element("span", tone, text);
 // Table cells do not wrap, unless their content is passed through this function.
 const wrapping = (...content) => (content[0] ? element("span", "text", ...content) : "");
 
-// Omits the columns that are empty in every row.
+// A line breaks between the addresses of a list, and inside one only if it is longer than the line.
+const addresses = (text) => element("code", "addresses", ...text.split(/(?<=,)/).map((it) => element("span", "", it)));
+
+// Strimzi has kinds of the same names, so the command names the API group.
+function describeCommand(resourceType, namespace, name) {
+  const command = element("code", "command", `kubectl -n ${namespace} describe ${resourceType}.ottla.dev ${name}`);
+  return element("span", "hint", element("span", "note", "For the message, run "), command);
+}
+
+// Omits the columns that are empty in every row. In a narrow window, each cell shows its own title.
 function table(titles, rows) {
   const columns = titles.map((_, column) => column).filter((column) => rows.some(({ cells }) => cells[column] !== ""));
-  const line = (tag, classes, cells) => element("tr", classes, ...columns.map((column) => element(tag, "", cells[column])));
-  const body = element("tbody", "", ...rows.map(({ classes, cells }) => line("td", classes, cells)));
-  return element("div", "scroll", element("table", "", element("thead", "", line("th", "", titles)), body));
+  const cell = (title, content) => {
+    const created = element("td", "", content);
+    created.dataset.title = title;
+    return created;
+  };
+  const line = ({ classes, cells }) => element("tr", classes, ...columns.map((column) => cell(titles[column], cells[column])));
+  const head = element("thead", "", element("tr", "", ...columns.map((column) => element("th", "", titles[column]))));
+  return element("div", "scroll", element("table", "", head, element("tbody", "", ...rows.map(line))));
 }
 const row = (classes, ...cells) => ({ classes, cells });
 

@@ -20,6 +20,9 @@ pub enum RowState {
 }
 
 impl RowState {
+    const ALL: [Self; 6] =
+        [Self::Offline, Self::NotReady, Self::Degraded, Self::UnderReplicated, Self::Pending, Self::Ready];
+
     /// The state of a resource whose status is for its current spec, from its conditions.
     pub fn of_conditions(is_ready: bool, is_degraded: bool) -> Self {
         match (is_ready, is_degraded) {
@@ -28,6 +31,16 @@ impl RowState {
             (false, false) => Self::Pending,
             (false, true) => Self::NotReady,
         }
+    }
+
+    /// Whether a resource in this state has the condition `Degraded`.
+    pub fn is_problem(self) -> bool {
+        matches!(self, Self::NotReady | Self::Degraded)
+    }
+
+    /// Whether the state's name starts with `text`, in any case.
+    fn starts_with(self, text: &str) -> bool {
+        self.as_str().get(..text.len()).is_some_and(|start| start.eq_ignore_ascii_case(text))
     }
 
     fn as_str(self) -> &'static str {
@@ -74,8 +87,8 @@ pub enum QueryError {
 /// The rows that a client requests.
 #[derive(Default)]
 pub struct ListQuery {
-    /// In lower case. A row must contain all of them.
-    words: Vec<String>,
+    /// In lower case. A row must match all of them.
+    terms: Vec<String>,
     offset: usize,
 }
 
@@ -89,23 +102,43 @@ impl ListQuery {
                 "filter" if value.chars().count() > MAX_FILTER_CHARS => {
                     return Err(QueryError::FilterTooLong);
                 }
-                "filter" => query.words = value.split_whitespace().map(str::to_lowercase).collect(),
+                "filter" => query.terms = terms(&value),
                 _ => {}
             }
         }
         Ok(query)
     }
 
+    /// A term matches any part of a name or reason, but only the start of a state. A state's full name is not
+    /// searched in reasons. So "ready" finds neither "Not ready" nor `ClusterNotReady`.
     fn matches<Details>(&self, row: &ListRow<'_, Details>) -> bool {
-        if self.words.is_empty() {
+        if self.terms.is_empty() {
             return true;
         }
 
-        let fields =
-            [row.name, row.resource.unwrap_or_default(), row.state.as_str(), row.reason.unwrap_or_default()];
-        let text = fields.join(" ").to_lowercase();
-        self.words.iter().all(|word| text.contains(word.as_str()))
+        let names = [row.name, row.resource.unwrap_or_default()].join("\n").to_lowercase();
+        let reason = row.reason.unwrap_or_default().to_lowercase();
+        self.terms.iter().map(String::as_str).all(|term| {
+            let is_state = RowState::ALL.iter().any(|state| state.as_str().eq_ignore_ascii_case(term));
+            names.contains(term) || row.state.starts_with(term) || (!is_state && reason.contains(term))
+        })
     }
+}
+
+/// The words of a filter in lower case. The words of one state, such as "not ready", stay together.
+fn terms(filter: &str) -> Vec<String> {
+    let mut terms: Vec<String> = Vec::new();
+    for word in filter.to_lowercase().split_whitespace() {
+        if let Some(last) = terms.last_mut()
+            && RowState::ALL.iter().any(|state| state.starts_with(&format!("{last} {word}")))
+        {
+            last.push(' ');
+            last.push_str(word);
+        } else {
+            terms.push(word.to_owned());
+        }
+    }
+    terms
 }
 
 /// One page of a list, with problems first.

@@ -3,11 +3,18 @@
 
 const STATE_TONES = { Offline: "bad", "Not ready": "bad", Degraded: "warn", "Under-replicated": "warn", Pending: "busy", Ready: "good" };
 
-function stateCell({ state, reason }) {
-  return wrapping(element("b", STATE_TONES[state] ?? "", state), ...(reason ? [" ", element("span", "note", reason)] : []));
+function stateCell({ state, reason }, ...more) {
+  return wrapping(element("b", STATE_TONES[state] ?? "", state), ...(reason ? [" ", element("span", "note", reason)] : []), ...more);
 }
 
-function topicTable({ items, hasResources }) {
+// The operator does not keep the messages of topics. `resource` has a namespace only if it is not the cluster's.
+function topicHint({ resource, state, reason }, cluster) {
+  if (!resource || !(reason || ["Not ready", "Degraded"].includes(state))) return [];
+  const location = resource.includes("/") ? resource.split("/") : [cluster.split("/")[0], resource];
+  return [describeCommand("kafkatopics", ...location)];
+}
+
+function topicTable({ items, hasResources }, cluster) {
   const problemCount = (number, tone) => (number ? colored({ tone, text: count(number) }) : "");
   const unmanaged = () => colored(hasResources ? { tone: "note", text: "none" } : UNKNOWN);
   const rows = items.map((topic) => {
@@ -15,7 +22,7 @@ function topicTable({ items, hasResources }) {
     const numbers = partitions
       ? [count(partitions.count), count(partitions.replicas), problemCount(partitions.offline, "bad"), problemCount(partitions.underReplicated, "warn")]
       : ["", "", "", ""];
-    return row("", wrapping(topic.name), stateCell(topic), wrapping(topic.resource) || unmanaged(), ...numbers);
+    return row("", wrapping(topic.name), stateCell(topic, ...topicHint(topic, cluster)), wrapping(topic.resource) || unmanaged(), ...numbers);
   });
   return table(["Topic", "State", "KafkaTopic", "Partitions", "Replicas", "Offline partitions", "Under-replicated partitions"], rows);
 }
@@ -45,15 +52,21 @@ function pager({ offset, pageSize, matching, items }) {
   return [element("p", "pager", button("Previous", "previous", offset === 0), range, button("Next", "next", offset + pageSize >= matching))];
 }
 
+// The rows are only a part of the list while the operator lacks resources or metadata.
+function totalText({ hasResources, hasMetadata = true }, total, noun) {
+  if (hasResources && hasMetadata) return plural(total, noun);
+  return total ? `At least ${plural(total, noun)}` : `Unknown number of ${noun}s`;
+}
+
 function listPage(cluster, name, data) {
   const { noun, kind, drawTable } = LISTS[name];
   const states = Object.keys(STATE_TONES).filter((state) => data.states[state]);
   const total = states.reduce((sum, state) => sum + data.states[state], 0);
-  const summary = labeled(plural(total, noun), states.map((state) => `· ${state}: ${count(data.states[state])}`).join(" "));
+  const summary = labeled(totalText(data, total, noun), states.map((state) => `· ${state}: ${count(data.states[state])}`).join(" "));
 
   let content = [];
   if (data.isRedacted) content = [note("Use kubectl port-forward to see user names and messages.")];
-  else if (data.items.length) content = [...pager(data), drawTable(data)];
+  else if (data.items.length) content = [...pager(data), drawTable(data, cluster)];
   else if (total) content = [note(`No ${noun} matches the filter.`)];
   return element("article", "", element("h2", "", cluster), tabs(cluster, name), element("section", "", ...listWarnings(data, kind)), summary, ...content);
 }

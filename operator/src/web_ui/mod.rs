@@ -3,6 +3,7 @@
 
 mod access;
 mod list;
+mod problems;
 #[cfg(test)]
 mod sample_clusters;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use axum::{
 use kube::ResourceExt;
 use list::ListQuery;
 use ottla_api::GuardedCluster;
+use problems::ProblemCounter;
 use serde::Serialize;
 use std::{net::SocketAddr, sync::Arc};
 use view::ClusterView;
@@ -86,40 +88,35 @@ async fn enforce_local_only(
     next: Next,
 ) -> Response {
     if local_only && !access::is_local(peer) {
-        return (StatusCode::FORBIDDEN, "the Helm value webUi.localOnly is set: use kubectl port-forward\n")
-            .into_response();
+        let message = "the web UI is local only: use kubectl port-forward, or set the Helm value \
+                       webUi.localOnly to false\n";
+        return (StatusCode::FORBIDDEN, message).into_response();
     }
     next.run(request).await
 }
 
 /// All clusters without their long lists. It does not start the collection of consumer lag.
-async fn overview(
-    State(Sources { context, .. }): State<Sources>,
-    ConnectInfo(peer): ConnectInfo<SocketAddr>,
-) -> Response {
-    let mut all = views(&context, peer, |_| true);
+async fn overview(State(sources): State<Sources>, ConnectInfo(peer): ConnectInfo<SocketAddr>) -> Response {
+    let mut all = views(&sources, peer, |_| true);
     all.iter_mut().for_each(ClusterView::drop_details);
     json(&all)
 }
 
-async fn clusters(
-    State(Sources { context, .. }): State<Sources>,
-    ConnectInfo(peer): ConnectInfo<SocketAddr>,
-) -> Response {
-    context.lag_requested.notify_one();
-    json(&views(&context, peer, |_| true))
+async fn clusters(State(sources): State<Sources>, ConnectInfo(peer): ConnectInfo<SocketAddr>) -> Response {
+    sources.context.lag_requested.notify_one();
+    json(&views(&sources, peer, |_| true))
 }
 
 async fn cluster(
-    State(Sources { context, .. }): State<Sources>,
+    State(sources): State<Sources>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
     let requested_key = ClusterKey { namespace, name };
-    let Some(view) = views(&context, peer, |key| *key == requested_key).pop() else {
+    let Some(view) = views(&sources, peer, |key| *key == requested_key).pop() else {
         return not_found(&requested_key);
     };
-    context.lag_requested.notify_one();
+    sources.context.lag_requested.notify_one();
     json(&view)
 }
 
@@ -152,10 +149,12 @@ fn not_found(key: &ClusterKey) -> Response {
 }
 
 /// The selected clusters as `peer` may see them, by namespace and name.
-fn views(context: &Context, peer: SocketAddr, is_selected: impl Fn(&ClusterKey) -> bool) -> Vec<ClusterView> {
+fn views(sources: &Sources, peer: SocketAddr, is_selected: impl Fn(&ClusterKey) -> bool) -> Vec<ClusterView> {
+    let context = &sources.context;
+    let problems = ProblemCounter::new(sources);
     let view = |cluster: &GuardedCluster| {
         let key = ClusterKey { namespace: cluster.namespace().unwrap_or_default(), name: cluster.name_any() };
-        is_selected(&key).then(|| ClusterView::new(key, cluster, context))
+        is_selected(&key).then(|| ClusterView::new(key, cluster, context, &problems))
     };
 
     let mut all: Vec<_> = context.cluster_cache.all().iter().filter_map(|cluster| view(cluster)).collect();

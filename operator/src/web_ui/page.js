@@ -1,23 +1,30 @@
 // Shows the view that the URL names, and reloads its data every two seconds.
-// That is the overview, `#/NAMESPACE/NAME`, or the same with `/topics` or `/users`.
+// That is the overview, `#/NAMESPACE/NAME`, or the same with `/topics` or `/users`. A query has the filter and the offset.
 "use strict";
 
 const REFRESH_MS = 2000;
 const TIMEOUT_MS = 10000;
+const ROUTE = /^(?:\/([a-z0-9][-a-z0-9]*\/[a-z0-9][-a-z0-9.]*)(?:\/(topics|users))?)?\/*$/;
 
 const [main, errorBanner, filter] = ["main", "#error", "#filter"].map((it) => document.querySelector(it));
 
 // The current view: its cluster (none for the overview), its list and offset (if any), and its last data.
 // A request for other data replaces the object.
 let view;
-let overviewFilter = "";
+// The overview's filter is kept while a cluster is open.
+let overviewHash = "#/";
+
+function content({ isUnknown, cluster, listName, data }) {
+  if (isUnknown) return element("p", "", `The page ${location.hash} does not exist. A cluster's page is at #/NAMESPACE/NAME.`);
+  if (data === null) return element("p", "", `KafkaCluster ${cluster} was not found.`);
+  if (!cluster) return data ? overview(data, filter.value) : note("Loading…");
+  if (!data) return element("article", "", element("h2", "", cluster), tabs(cluster, listName ?? ""), note("Loading…"));
+  return listName ? listPage(cluster, listName, data) : clusterPage(data);
+}
 
 function render() {
-  const { cluster, listName, data } = view;
-  if (!cluster) return updateChildren(main, data ? [overview(data, filter.value)] : []);
-  const missing = data === null ? [element("p", "", `KafkaCluster ${cluster} was not found.`)] : [];
-  const page = () => (listName ? listPage(cluster, listName, data) : clusterPage(data));
-  updateChildren(main, [link("#/", "← All clusters"), ...(data ? [page()] : missing)]);
+  const back = view.cluster || view.isUnknown ? [link(overviewHash, "← All clusters")] : [];
+  updateChildren(main, [...back, content(view)]);
 }
 
 function urlOf({ cluster, listName, offset }) {
@@ -33,44 +40,84 @@ async function load(polled) {
   return response.json();
 }
 
-function showError(message) {
+function describeFailure(error) {
+  const problem =
+    error.name === "TimeoutError" ? `The operator did not respond within ${duration(TIMEOUT_MS)}` : `Failed to load data from the operator (${error.message})`;
+  return `${problem}. Retrying. If you use kubectl port-forward, check that it still runs.`;
+}
+
+// Ends the loading state. The message is empty after a success.
+function showResult(message) {
   if (errorBanner.textContent !== message) errorBanner.textContent = message;
   main.classList.toggle("stale", message !== "");
+  main.ariaBusy = "false";
 }
 
 async function poll(polled) {
+  main.ariaBusy = "true";
   while (view === polled) {
     try {
       polled.data = await load(polled);
       if (view !== polled) return;
       render();
-      showError("");
+      showResult("");
     } catch (error) {
       if (view !== polled) return;
-      showError(`Failed to load data from the operator (${error.message}). Retrying. If you use kubectl port-forward, check that it still runs.`);
+      showResult(describeFailure(error));
     }
     await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
   }
 }
 
-function navigate() {
-  const [, cluster, listName] = location.hash.match(/^#\/([a-z0-9][-a-z0-9]*\/[a-z0-9][-a-z0-9.]*)(?:\/(topics|users))?$/) ?? [];
-  // Each list has its own filter. The overview's is kept while a cluster is open.
-  if (view && !view.cluster) overviewFilter = filter.value;
-  filter.value = cluster ? "" : overviewFilter;
-  filter.hidden = Boolean(cluster && !listName);
-  filter.placeholder = filter.ariaLabel = `Filter ${listName ?? "clusters"}`;
+function parseHash(hash) {
+  const [, path, search] = hash.match(/^#?([^?]*)(.*)$/);
+  const query = new URLSearchParams(search);
+  const route = path.match(ROUTE);
+  return {
+    isUnknown: !route,
+    cluster: route?.[1],
+    listName: route?.[2],
+    offset: /^\d{1,9}$/.test(query.get("offset")) ? Number(query.get("offset")) : 0,
+    filterText: (query.get("filter") ?? "").slice(0, filter.maxLength),
+  };
+}
 
-  view = { cluster, listName, offset: 0 };
-  document.title = cluster ? `${cluster} · Ottla` : "Ottla";
+// Puts the filter and the offset into the URL, without a new entry in the browser's history.
+function saveInHash() {
+  const { cluster, listName, offset } = view;
+  const query = new URLSearchParams(Object.entries({ filter: filter.value, offset }).filter(([, value]) => value));
+  const hash = `#/${cluster ? `${cluster}/${listName}` : ""}${query.size ? `?${query}` : ""}`;
+  if (!cluster) overviewHash = hash;
+  history.replaceState(null, "", hash);
+}
+
+function navigate() {
+  const { filterText, ...route } = parseHash(location.hash);
+  const { isUnknown, cluster, listName } = route;
+  view = route;
+  if (!isUnknown && !cluster) overviewHash = location.hash || "#/";
+
+  filter.value = filterText;
+  filter.hidden = isUnknown || Boolean(cluster && !listName);
+  filter.placeholder = filter.ariaLabel = `Filter ${listName ?? "clusters"}`;
+  document.title = [isUnknown && "Page not found", listName && TABS[listName], cluster, "Ottla"].filter(Boolean).join(" · ");
+
   render();
-  poll(view);
+  if (isUnknown) showResult("");
+  else poll(view);
 }
 
 // The current rows stay until the new ones arrive.
 function loadList(offset) {
   view = { ...view, offset };
   poll(view);
+  saveInHash();
+}
+
+function applyFilter() {
+  if (view.listName) return loadList(0);
+  render();
+  saveInHash();
 }
 
 function turnPage({ target }) {
@@ -80,6 +127,6 @@ function turnPage({ target }) {
 }
 
 addEventListener("hashchange", navigate);
-filter.addEventListener("input", () => (view.listName ? loadList(0) : render()));
+filter.addEventListener("input", applyFilter);
 main.addEventListener("click", turnPage);
 navigate();

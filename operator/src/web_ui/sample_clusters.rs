@@ -15,7 +15,7 @@ use crate::{
 use jiff::Timestamp;
 use kube::runtime::{reflector::store, watcher::Event};
 use ottla_api::{
-    GuardedCluster,
+    GuardedCluster, KafkaConnect, KafkaConnector,
     cluster::Role,
     conditions::{self, ConditionType, Outcome, State},
     names,
@@ -40,6 +40,7 @@ pub fn sources() -> Sources {
     let sources = Sources::new(Arc::new(context()));
     add_topics(&sources);
     add_users(&sources);
+    add_connect(&sources, &Outcome::ready("all workers are healthy"));
     sources
 }
 
@@ -89,6 +90,31 @@ fn add_users(sources: &Sources) {
         writer.apply_watcher_event(&Event::Apply(serde_json::from_value::<GuardedUser>(user).unwrap()));
     }
     sources.users.get_or_init(|| vec![reader]);
+}
+
+/// A tenant's `KafkaConnect` for `shop/payments`, whose status reports `outcome`. One connector has failed.
+pub fn add_connect(sources: &Sources, outcome: &Outcome) {
+    let connect: KafkaConnect = serde_json::from_value(json!({
+        "metadata": {"namespace": "returns", "name": "pipes"},
+        "spec": {"cluster": "payments", "clusterNamespace": "shop", "image": "apache/kafka:4.4.0"},
+        "status": {"readyWorkers": "2/2", "conditions": outcome.conditions(&[], Some(1), time(0))},
+    }))
+    .unwrap();
+
+    let connector = |name: &str, tasks: &str, outcome: Outcome| -> KafkaConnector {
+        let all = outcome.conditions(&[], Some(1), time(0));
+        serde_json::from_value(json!({
+            "metadata": {"namespace": "returns", "name": name},
+            "spec": {"connect": "pipes", "class": "io.debezium.connector.jdbc.JdbcSinkConnector"},
+            "status": {"state": "Running", "runningTasks": tasks, "lag": 1200, "conditions": all},
+        }))
+        .unwrap()
+    };
+    let connectors = [
+        connector("archive", "2/2", Outcome::ready("the connector is running")),
+        connector("ledger", "1/2", Outcome::degraded("TaskFailed", "no table payroll", false)),
+    ];
+    sources.context.metrics.connect.set("returns", "pipes", Some(&connect), connectors.iter());
 }
 
 fn context() -> Context {
@@ -284,7 +310,8 @@ fn add_traffic(
 
     context.clusters.update_stats(key, |stats| {
         stats.rates = rates.collect();
-        stats.lags = Some((Instant::now(), Lags { count: 1, top_groups: vec![lag], is_partial: false }));
+        let lags = Lags { count: 1, top_groups: vec![lag], is_partial: false };
+        stats.lags = Some((Instant::now(), Some(lags)));
         stats.disks = brokers.map(|id| (id, vec![disk.clone()])).collect();
     });
 }

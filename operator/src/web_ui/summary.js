@@ -8,6 +8,12 @@ const EXPIRES_SOON = 14 * DAY;
 const plain = (text) => ({ tone: "", text });
 const conditionsOf = (cluster) => cluster.status?.conditions ?? [];
 
+// A new resource has the CRD's default status, which has no conditions.
+const isReconciled = (cluster) => conditionsOf(cluster).length > 0;
+
+// For the conditions other than the three that make up the state.
+const isFailing = ({ type, status }) => !["Ready", "Progressing", "Degraded"].includes(type) && status === (type === "StoreFenced" ? "True" : "False");
+
 // Also has the reason of the condition that explains the state.
 function stateOf(cluster) {
   if (cluster.invalid) return { tone: "bad", text: "Invalid" };
@@ -19,10 +25,18 @@ function stateOf(cluster) {
   const [isReady, isProgressing, isDegraded] = [ready, progressing, degraded].map((it) => it?.status === "True");
   if (isDegraded) return { tone: "bad", text: isReady ? "Degraded" : "Not ready", reason: degraded.reason };
   if (!isReady) return { tone: "warn", text: "Not ready", reason: ready.reason };
-  const failed = all.find((it) => it.status === (it.type === "StoreFenced" ? "True" : "False") && it !== progressing && it !== degraded);
+  const failed = all.find(isFailing);
   if (failed) return { tone: "warn", text: "Warning", reason: failed.reason };
   if (isProgressing) return { tone: "busy", text: "Updating", reason: progressing.reason };
   return { tone: "good", text: "Ready", reason: ready.reason === "Ready" ? undefined : ready.reason };
+}
+
+const RESOURCE_NOUNS = { topics: "topic", users: "user", connects: "KafkaConnect", connectors: "connector" };
+
+// One { kind, text } for each kind that has resources with a problem.
+function problemCounts({ resourceProblems }) {
+  const kinds = Object.keys(RESOURCE_NOUNS).filter((kind) => resourceProblems[kind]);
+  return kinds.map((kind) => ({ kind, text: plural(resourceProblems[kind], RESOURCE_NOUNS[kind]) }));
 }
 
 // The tag of an image, or else the start of its digest.
@@ -49,6 +63,7 @@ function securityOf({ status }) {
   if (!stages.length) return UNKNOWN;
   if (stages.includes("Trial")) return { tone: "warn", text: "Permissive" };
   if (stages.includes("Absent")) return { tone: "warn", text: stages.includes("Enforced") ? "Partly secured" : "Unsecured" };
+  if (status.oldListeners?.some((it) => !it.tls || !it.authentication)) return { tone: "warn", text: "Partly secured" };
   return status.security.overrides?.length ? { tone: "warn", text: "Overridden" } : plain("Secured");
 }
 

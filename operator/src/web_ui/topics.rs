@@ -57,6 +57,14 @@ pub fn respond(key: &ClusterKey, query: &ListQuery, sources: &Sources) -> Respon
     json(&TopicList { has_resources, has_metadata: image.is_some(), page: ListPage::select(rows, query) })
 }
 
+/// The number of `KafkaTopic`s with a problem. `None` until the operator has read all of them.
+pub fn count_problems(key: &ClusterKey, sources: &Sources) -> Option<usize> {
+    let store = sources.topics.lock();
+    store
+        .is_complete
+        .then(|| store.of(key).iter().filter(|topic| resource_state(topic).0.is_problem()).count())
+}
+
 fn row<'a>(
     name: &'a str,
     resource: Option<&'a Topic>,

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{triggers::ClusterKey, user::controller};
 use axum::response::Response;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::reflector::Store;
 use ottla_api::{
     KafkaUser,
@@ -13,6 +14,7 @@ use ottla_api::{
     user::AuthenticationType,
 };
 use serde::Serialize;
+use std::collections::HashMap;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -47,22 +49,41 @@ pub fn respond(key: &ClusterKey, query: &ListQuery, is_local: bool, sources: &So
     json(&UserList { has_resources: stores.is_some(), is_redacted: !is_local, page })
 }
 
+/// The number of `KafkaUser`s with a problem. `None` until the operator has read all of them.
+pub fn problems_by_cluster(sources: &Sources) -> Option<HashMap<ClusterKey, usize>> {
+    let mut counts = HashMap::new();
+    for guarded in sources.users.get()?.iter().flat_map(Store::state) {
+        if let Ok(user) = &guarded.0
+            && state(current_conditions(user)).is_problem()
+        {
+            *counts.entry(controller::key(user)).or_default() += 1;
+        }
+    }
+    Some(counts)
+}
+
 fn row<'a>(user: &'a KafkaUser, name: &'a str, resource: &'a str) -> ListRow<'a, UserDetails<'a>> {
-    let status = user.status.as_ref().filter(|status| status.observed_generation == user.metadata.generation);
-    let all = status.map(|status| status.conditions.as_slice()).unwrap_or_default();
+    let all = current_conditions(user);
     let cause = conditions::find(ConditionType::Ready, all).filter(|ready| ready.reason != "Ready");
 
     ListRow {
         name,
         resource: Some(resource),
-        state: RowState::of_conditions(
-            conditions::is_ready(all),
-            conditions::is_true(ConditionType::Degraded, all),
-        ),
+        state: state(all),
         reason: cause.map(|ready| ready.reason.as_str()),
         details: UserDetails {
             authentication: user.spec.authentication.as_ref().map(|authentication| authentication.type_),
             message: cause.map(|ready| ready.message.as_str()),
         },
     }
+}
+
+/// Empty if the status is for an earlier spec.
+fn current_conditions(user: &KafkaUser) -> &[Condition] {
+    let status = user.status.as_ref().filter(|status| status.observed_generation == user.metadata.generation);
+    status.map(|status| status.conditions.as_slice()).unwrap_or_default()
+}
+
+fn state(all: &[Condition]) -> RowState {
+    RowState::of_conditions(conditions::is_ready(all), conditions::is_true(ConditionType::Degraded, all))
 }

@@ -1,5 +1,6 @@
 //! The JSON that the web UI shows for one cluster. Released field names must not change.
 
+use super::problems::{ProblemCounter, ResourceProblems};
 use crate::{
     clock,
     context::{
@@ -50,11 +51,14 @@ pub struct ClusterView {
     store_usage: Option<StoreUsage>,
     rates: Vec<Rates>,
     groups: Option<Lags>,
+    /// No poll for `groups` has ended recently. If they are `None` after a poll, no broker has responded.
+    is_collecting_lag: bool,
     disks: BTreeMap<i32, Vec<Disk>>,
     rolls: Vec<Roll>,
     /// The cluster's KafkaConnects, including those of its tenants.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     connects: Vec<ConnectSummary>,
+    resource_problems: ResourceProblems,
     /// The operator's clock. The browser's may differ.
     now: i64,
 }
@@ -109,7 +113,12 @@ struct PartitionView {
 
 impl ClusterView {
     /// The unredacted view.
-    pub fn new(key: ClusterKey, cluster: &GuardedCluster, context: &Context) -> Self {
+    pub fn new(
+        key: ClusterKey,
+        cluster: &GuardedCluster,
+        context: &Context,
+        problems: &ProblemCounter<'_>,
+    ) -> Self {
         let resource = cluster.0.as_ref().ok();
         let image = context.metadata.image(&key);
         let mut status = resource
@@ -122,6 +131,8 @@ impl ClusterView {
             health.set_restore_points(backup);
         }
 
+        let lag_poll = stats.lags.filter(|(at, _)| at.elapsed() < MAX_LAG_AGE);
+        let connects = context.metrics.connect.of_cluster(&key.namespace, &key.name);
         let expiries = context.metrics.certificates.of(&key.namespace, &key.name).into_iter();
         let certificate = |((kind, name), at): ((&'static str, String), i64)| Certificate {
             kind,
@@ -141,10 +152,12 @@ impl ClusterView {
             tiered_topics: image.as_deref().map(tiered_topics),
             store_usage: stats.store_usage,
             rates: stats.rates.into(),
-            groups: stats.lags.filter(|(at, _)| at.elapsed() < MAX_LAG_AGE).map(|(_, lags)| lags),
+            is_collecting_lag: lag_poll.is_none(),
+            groups: lag_poll.and_then(|(_, lags)| lags),
             disks: stats.disks,
             rolls: context.clusters.read(&key, |state| state.rolls.newest_first()).unwrap_or_default(),
-            connects: context.metrics.connect.of_cluster(&key.namespace, &key.name),
+            resource_problems: problems.count(&key, &connects),
+            connects,
             now: clock::now().as_millisecond(),
             status,
             namespace: key.namespace,

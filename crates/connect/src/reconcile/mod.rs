@@ -199,7 +199,8 @@ impl ConnectLoop {
             self.shared.host.count_reconcile(result.is_ok(), start.elapsed());
 
             let connect = self.observed.connect.as_ref().map(|parsed| &parsed.resource);
-            self.shared.overview.set(&self.key, connect, self.observed.connectors.values());
+            let connectors = self.observed.connectors.values().map(|parsed| &parsed.resource);
+            self.shared.overview.set(&self.key.namespace, &self.key.name, connect, connectors);
             if result.is_ok()
                 && connect.is_none()
                 && self.observed.connectors.is_empty()

@@ -1,7 +1,6 @@
 //! The lists of topics and users.
 
 use super::*;
-use ottla_api::conditions::Outcome;
 
 fn column(list: &Value, field: &str) -> Value {
     list["items"].as_array().unwrap().iter().map(|item| item[field].clone()).collect()
@@ -71,6 +70,30 @@ async fn ten_thousand_topics_are_paged_and_filtered() {
         assert_eq!(list["states"], json!({"Not ready": 1, "Ready": 9999}));
         assert_eq!([&list["matching"], &list["offset"]], [matching, offset], "{query}");
         assert_eq!((list["items"].as_array().unwrap().len(), &list["items"][0]["name"]), (length, &first));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_in_a_filter_selects_only_that_state() {
+    let sources = samples();
+    let waiting = Outcome::progressing("ClusterNotReady", "");
+    sample_clusters::add_topic(&sources, sample_clusters::member("payments", "waiting", &waiting));
+    for name in ["notes", "pending-orders"] {
+        sample_clusters::add_topic(&sources, sample_clusters::member("payments", name, &Outcome::ready("")));
+    }
+
+    for (filter, expected) in [
+        ("ready", json!(["notes", "pending-orders"])),
+        ("NOT++ready", json!(["refunds"])),
+        ("not+r", json!(["refunds"])),
+        ("not", json!(["refunds", "waiting", "notes"])),
+        ("pending", json!(["audit", "waiting", "pending-orders"])),
+        ("orders+ready", json!(["pending-orders"])),
+        ("under", json!(["payments"])),
+        ("exceeded", json!(["refunds"])),
+    ] {
+        let list = fetch_json(&sources, &format!("{TOPICS}?filter={filter}"), LOCAL[0]).await;
+        assert_eq!(column(&list, "name"), expected, "{filter}");
     }
 }
 

@@ -6,8 +6,10 @@ use super::{
 };
 use axum::body::{Body, to_bytes};
 use futures::FutureExt;
+use ottla_api::conditions::Outcome;
 use serde_json::{Value, json};
-use std::fs;
+use std::{fs, time::Duration};
+use tokio::time::Instant;
 use tower::ServiceExt;
 
 mod lists;
@@ -88,6 +90,11 @@ async fn local_only_rejects_other_pods_on_every_route() {
     }
 }
 
+#[test]
+fn the_operator_is_local_only_by_default() {
+    assert!(crate::run::Options::parse_from_defaults().web_ui_local_only);
+}
+
 #[tokio::test(start_paused = true)]
 async fn every_script_of_the_page_is_served() {
     let sources = samples();
@@ -135,6 +142,45 @@ async fn a_node_that_was_not_observed_has_the_roles_of_its_pool() {
 
     let cluster = fetch_json(&sources, DEGRADED, LOCAL[0]).await;
     assert_eq!(cluster["nodes"]["0"], json!({"image": null, "roles": ["broker", "controller"]}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_counts_its_own_resources_with_problems() {
+    let sources = samples();
+    let counts = async |sources: &Sources, name: &str| {
+        let all = fetch_json(sources, "/overview", LOCAL[0]).await;
+        let cluster = all.as_array().unwrap().iter().find(|cluster| cluster["name"] == name).unwrap();
+        json!(["topics", "users", "connects", "connectors"].map(|kind| &cluster["resourceProblems"][kind]))
+    };
+    assert_eq!(counts(&sources, "orders").await, json!([0, 0, 0, 0]));
+    assert_eq!(counts(&sources, "payments").await, json!([1, 1, 0, 1]));
+
+    let partly_applied = Outcome::degraded("InvalidConfig", "", true);
+    let mut edited = sample_clusters::member("payments", "edited", &partly_applied);
+    edited["metadata"]["generation"] = json!(2);
+    sample_clusters::add_topic(&sources, edited);
+    sample_clusters::add_topic(&sources, sample_clusters::member("payments", "partly", &partly_applied));
+    sample_clusters::add_connect(&sources, &Outcome::degraded("WorkerUnhealthy", "", true));
+    assert_eq!(counts(&sources, "payments").await, json!([2, 1, 1, 1]));
+
+    assert_eq!(counts(&Sources::new(sources.context), "payments").await, json!([null, null, 1, 1]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lag_that_is_not_collected_yet_differs_from_lag_that_no_broker_reports() {
+    let sources = samples();
+    let lag = async || {
+        let cluster = fetch_json(&sources, DEGRADED, LOCAL[0]).await;
+        json!([cluster["isCollectingLag"], cluster["groups"]["count"]])
+    };
+    assert_eq!(lag().await, json!([false, 1]));
+
+    tokio::time::advance(Duration::from_secs(61)).await;
+    assert_eq!(lag().await, json!([true, null]));
+
+    let key = sample_clusters::key("shop", "payments");
+    sources.context.clusters.update_stats(&key, |stats| stats.lags = Some((Instant::now(), None)));
+    assert_eq!(lag().await, json!([false, null]));
 }
 
 #[tokio::test(start_paused = true)]

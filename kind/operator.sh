@@ -14,7 +14,9 @@ kind load docker-image --name "$name" "${images[@]}" 2>&1 | sed '/not yet presen
 package=$(mktemp -d); trap 'rm -rf "$package"' EXIT
 helm package "$here/../charts/ottla" --destination "$package" >/dev/null # as a chart repository would serve it
 image=$(docker image inspect --format '{{.Id}}' "ottla-operator:$version") # another one under the same tag restarts the operator, too
+force=(--server-side=true --force-conflicts) # Helm 3 overwrites manual edits by default, and lacks these flags
+[[ $(helm version --short) != v3* ]] || force=()
 # Helm's output is dropped, because the chart's notes describe another cluster named demo.
 helm --kube-context "kind-$name" upgrade --install ottla "$package"/ottla-*.tgz --namespace ottla-system --create-namespace \
   --set "image.tag=$version" --set "brokerImage.tag=$version" \
-  --set "podAnnotations.image=$image" --wait --timeout 10m >/dev/null
+  --set "podAnnotations.image=$image" ${force[@]+"${force[@]}"} --wait --timeout 10m >/dev/null

@@ -2,21 +2,21 @@
 # Kubernetes, kind and Helm come from conda-forge where the machine has micromamba, and are compiled otherwise.
 
 kubernetes_programs=(kube-apiserver kube-controller-manager kube-scheduler kube-proxy kubelet kubeadm kubectl)
-downloadable_packages=("${kubernetes_programs[@]/#/k8s.io/kubernetes/cmd/}" sigs.k8s.io/kind helm.sh/helm/v3/cmd/helm)
+downloadable_packages=("${kubernetes_programs[@]/#/k8s.io/kubernetes/cmd/}" sigs.k8s.io/kind)
 # conda-forge's etcd 3.4 and CoreDNS 1.8 reject the flags and the Corefile that kubeadm writes.
 compiled_packages=(go.etcd.io/etcd/server/v3 github.com/rancher/local-path-provisioner ./coredns ./policies)
 
 # The directory of a module's source. Outside any module, so that its own go.mod decides nothing here.
 module() { (cd / && GOFLAGS=-mod=mod retry go mod download -json "$1" | jq -r 'select(.Dir) | .Dir'); }
 
-# One module for all programs, so that the libraries of Kubernetes are compiled once. Each library has the version that Kubernetes names.
+# One module for all programs but Helm, so that the libraries of Kubernetes are compiled once. Each library has the version that Kubernetes names.
 go_mod() {
   local theirs
   theirs=$(cd / && retry go list -m -f '{{.GoMod}}' "k8s.io/kubernetes@v$KUBERNETES")
 
   echo "module kind.local"
   echo "go $(go_version)"
-  printf 'require %s v%s\n' k8s.io/kubernetes "$KUBERNETES" sigs.k8s.io/kind "$KIND" helm.sh/helm/v3 "$HELM" go.etcd.io/etcd/server/v3 "$ETCD" \
+  printf 'require %s v%s\n' k8s.io/kubernetes "$KUBERNETES" sigs.k8s.io/kind "$KIND" go.etcd.io/etcd/server/v3 "$ETCD" \
     github.com/coredns/coredns "$COREDNS" github.com/rancher/local-path-provisioner "$LOCAL_PATH" sigs.k8s.io/kube-network-policies "$POLICIES"
   # Its staging modules stand at v0.0.0 there; the published ones are v0.<minor>.<patch>.
   awk -v staging="v0.${KUBERNETES#1.}" -v etcd="v$ETCD" '/^\t/ && $2 ~ /^v/ {
@@ -34,6 +34,10 @@ compile_programs() { # GO_ARGUMENT...: packages, after any options of go build
   GOGC=off GOMEMLIMIT=1GiB go build -gcflags=all=-dwarf=false -o "$bin/" -ldflags "-s -w -X $stamp.gitVersion=v$KUBERNETES -X $stamp.gitMajor=1 \
     -X $stamp.gitMinor=$(cut -d. -f2 <<<"$KUBERNETES") -X $stamp.gitTreeState=clean" "$@"
   mv "$bin/server" "$bin/etcd"
+}
+
+compile_helm() { # outside that module, because Helm needs the libraries of a newer Kubernetes
+  (cd / && GOBIN=$bin quiet go install -gcflags=all=-dwarf=false -ldflags "-s -w" "helm.sh/helm/v4/cmd/helm@v$HELM")
 }
 
 download_programs() {
@@ -71,6 +75,7 @@ get_programs() {
   else
     log "compiling Kubernetes $KUBERNETES, etcd, CoreDNS, kind and Helm. Most of this is a download where micromamba reaches conda-forge."
     compile_programs "${downloadable_packages[@]}" "${compiled_packages[@]}"
+    compile_helm
     echo "$KUBERNETES" >"$bin/.version"
   fi
   echo "$digest" >"$bin/.from"

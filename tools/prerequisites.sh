@@ -57,7 +57,7 @@ for_kind() {
   fi
   has kind || missing+=("kind: https://kind.sigs.k8s.io/docs/user/quick-start/")
   has kubectl || missing+=("kubectl: https://kubernetes.io/docs/tasks/tools/")
-  has helm || missing+=("Helm: https://helm.sh/docs/intro/install/")
+  has helm || missing+=("Helm 4: https://helm.sh/docs/intro/install/")
 }
 
 for_lint() { # includes what tests/setup.sh runs

@@ -179,6 +179,9 @@ def delete(kind: str, name: str) -> None:
     kubectl("delete", kind, name, "--wait=true", "--timeout=90s")
 
 
+FORCE = ("--server-side=true", "--force-conflicts")  # the manual's flags for `helm upgrade`
+
+
 def helm(*arguments: str) -> str:
     context = ("--kube-context", f"kind-{CLUSTER}", "--namespace", "ottla-system")
     return run("helm", *arguments, *context, seconds=240)

@@ -89,3 +89,16 @@ def test_clusters_outlive_the_chart_and_a_new_install_adopts_them(demo, chart):
     kube.helm("install", "ottla", str(CHART), *IMAGES, "--wait")
     works("afterwards")
     assert running() == before
+
+
+def test_crds_that_kubectl_has_applied_are_taken_over_and_upgraded(demo, chart, tmp_path):
+    before = running()
+    older = older_chart(tmp_path)
+    kube.helm("upgrade", "ottla", str(older), *IMAGES, "--wait")
+    kube.helm("uninstall", "ottla", "--wait")
+    kube.kubectl("apply", "-f", str(kube.ROOT / "crds"))
+
+    kube.helm("install", "ottla", str(CHART), *IMAGES, "--take-ownership", "--force-conflicts", "--wait")
+    kube.helm("upgrade", "ottla", str(older), *IMAGES, *kube.FORCE, "--wait")
+    assert definition() == (False, False)
+    assert running() == before

@@ -34,5 +34,5 @@ def test_a_missing_permission_is_named(demo, resource, lacking):
         why_names("deprived", found["reason"], resource)
         assert "broker 0 at" in kube.inside(kube.bootstrap("demo"), "-L"), "what runs goes on"
     finally:
-        kube.kubectl("patch", ROLE, "--type=merge", "-p", json.dumps({"rules": role}))
+        kube.helm("upgrade", "ottla", str(kube.ROOT / "charts/ottla"), "--reuse-values", *kube.FORCE)
     kube.until_ready("kafkacluster", "deprived", 60)

@@ -18,7 +18,8 @@ def images(tag):
 
 def upgrade_the_chart():
     kube.warnings()  # Discards those of the released operator.
-    kube.helm("upgrade", "ottla", str(kube.ROOT / "charts/ottla"), "--reset-then-reuse-values", *images(kube.VERSION), "--wait")
+    options = ("--reset-then-reuse-values", *kube.FORCE, *images(kube.VERSION), "--wait")
+    kube.helm("upgrade", "ottla", str(kube.ROOT / "charts/ottla"), *options)
 
 
 @pytest.fixture
@@ -29,7 +30,8 @@ def released():
     try:
         kube.helm("uninstall", "ottla", "--wait")
         kube.kubectl("delete", "-f", str(kube.ROOT / "crds"))
-        kube.helm("install", "ottla", str(directory / "charts/ottla"), *images(releases.LAST), "--wait")
+        # Client-side, as Helm 3 installs it.
+        kube.helm("install", "ottla", str(directory / "charts/ottla"), "--server-side=false", *images(releases.LAST), "--wait")
         yield directory
     finally:
         kube.helm("upgrade", "--install", "ottla", str(kube.ROOT / "charts/ottla"), *images(kube.VERSION), "--wait")

@@ -17,6 +17,7 @@ mkdir "$bin"
 log() { :; }
 quiet() { "$@"; }
 compile_programs() { printf '%s\\n' "$@"; }
+go() { printf '%s\\n' "${@%@*}"; }
 get_programs
 [ "$(kubernetes_version)" = "${!2}" ]
 """
@@ -97,7 +98,7 @@ def test_kubernetes_is_compiled_unless_micromamba_downloads_it(sandbox, micromam
     compiled = sandbox.run("bash", "-c", GET_PROGRAMS, "bash", ROOT / "kind", version)
 
     assert "./coredns" in compiled
-    for package in ("k8s.io/kubernetes/cmd/kubelet", "sigs.k8s.io/kind", "helm.sh/helm/v3/cmd/helm"):
+    for package in ("k8s.io/kubernetes/cmd/kubelet", "sigs.k8s.io/kind", "helm.sh/helm/v4/cmd/helm"):
         assert (package in compiled) == is_compiled, package
 
 

@@ -39,11 +39,13 @@ class Bitnami(Source):
         image = kafka_images.apache("bitnami", "1001", older_apache.jars("4.0.2"), files, "/opt/bitnami/kafka")
         config = {key: str(value) for key, value in broker_config(self.node_count).items()}
         self.values = {"image": image, "controller": {"replicaCount": self.node_count}, "overrideConfiguration": config}
-        self.helm("install", RELEASE, CHART, "--values=-", stdin=json.dumps(self.values))
+        # As Helm 3 installed the existing releases. Upgrades keep the method.
+        self.helm("install", RELEASE, CHART, "--server-side=false", "--values=-", stdin=json.dumps(self.values))
 
     def reinstall(self) -> None:
         with pytest.raises(kube.Refused, match="invalid ownership metadata"):
-            self.helm("upgrade", "--install", RELEASE, CHART, "--atomic", "--values=-", stdin=json.dumps(self.values))
+            options = ("--rollback-on-failure", "--values=-")
+            self.helm("upgrade", "--install", RELEASE, CHART, *options, stdin=json.dumps(self.values))
 
     def reconcile(self) -> None:
         self.helm("upgrade", RELEASE, CHART, "--reuse-values")

@@ -2,7 +2,7 @@ use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 
 use super::*;
-use crate::object::{USER, annotation};
+use crate::object::{CLUSTER, USER, annotation};
 
 fn object(kind: &str, name: &str, spec: &Value) -> Value {
     let metadata = json!({"name": name, "namespace": "shop", "uid": "u", "ownerReferences": []});

@@ -50,10 +50,10 @@ impl CompactionJob {
                 Scanner { hashing: &hashing, max_decompressed_bytes: self.config.max_decompressed_bytes };
 
             let mut has_capacity = true;
-            scanner.scan(batch, |record| {
-                if let Some(key) = record.key.filter(|_| record.offset >= self.first_dirty) {
-                    has_capacity = map.put(key, record.offset);
-                }
+            scanner.scan(batch, |group| {
+                map.prefetch(group.iter().filter_map(|record| record.key));
+                let mut dirty = group.iter().filter(|record| record.offset >= self.first_dirty);
+                has_capacity = dirty.all(|record| record.key.is_none_or(|key| map.put(key, record.offset)));
                 if has_capacity { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
             if !has_capacity {

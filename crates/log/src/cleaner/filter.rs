@@ -100,7 +100,9 @@ impl RecordFilter<'_> {
         match header.delete_horizon_ms() {
             None => {
                 let mut retained = RetainedRecords::default();
-                let body = self.scanner().scan_for_rewrite(batch, |_| retained.push(true))?;
+                let body = self.scanner().scan_for_rewrite(batch, |group| {
+                    group.iter().for_each(|_| retained.push(true));
+                })?;
                 let rewrite = BatchRewrite::new(*header, body, retained, Some(self.horizon()));
                 Ok(FilteredBatch {
                     output: BatchOutput::Rewritten(rewrite),
@@ -119,11 +121,14 @@ impl RecordFilter<'_> {
         let mut retained = RetainedRecords::default();
         let mut has_tombstone = false;
         let mut keyless = 0;
-        let body = self.scanner().scan_for_rewrite(batch, |record| {
-            let is_retained = self.should_retain(header, record);
-            retained.push(is_retained);
-            has_tombstone |= is_retained && !record.has_value && record.offset <= self.map.latest();
-            keyless += u64::from(!is_retained && record.key.is_none());
+        let body = self.scanner().scan_for_rewrite(batch, |group| {
+            self.map.prefetch(group.iter().filter_map(|record| record.key));
+            for &record in group {
+                let is_retained = self.should_retain(header, record);
+                retained.push(is_retained);
+                has_tombstone |= is_retained && !record.has_value && record.offset <= self.map.latest();
+                keyless += u64::from(!is_retained && record.key.is_none());
+            }
         })?;
 
         // The delete horizon (KIP-534) is set once, by the first run that covers a tombstone of the batch.

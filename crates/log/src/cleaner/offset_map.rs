@@ -22,33 +22,32 @@ pub(super) type KeyHash = (u64, u64);
 
 /// The random hash function of one map.
 #[derive(Clone, Debug, Default)]
-pub(super) struct KeyHashing([RandomState; 2]);
+pub(super) struct KeyHashing(RandomState);
 
 /// Hashes one key, which may arrive in any number of pieces.
-pub(super) struct KeyHasher([DefaultHasher; 2]);
+pub(super) struct KeyHasher(DefaultHasher);
 
 impl KeyHashing {
     #[inline]
     pub(super) fn start(&self) -> KeyHasher {
-        let [first, second] = &self.0;
-        KeyHasher([first.build_hasher(), second.build_hasher()])
+        KeyHasher(self.0.build_hasher())
     }
 }
 
 impl KeyHasher {
+    /// SipHash has 256 bits of state, so one more byte gives an independent second half.
     #[inline]
-    pub(super) fn finish(&self) -> KeyHash {
-        let [first, second] = &self.0;
-        (first.finish(), second.finish())
+    pub(super) fn finish(mut self) -> KeyHash {
+        let first = self.0.finish();
+        self.0.write_u8(0);
+        (first, self.0.finish())
     }
 }
 
 impl Write for KeyHasher {
     #[inline]
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        for half in &mut self.0 {
-            half.write(piece);
-        }
+        self.0.write(piece);
         Ok(piece.len())
     }
 
@@ -126,6 +125,13 @@ impl OffsetMap {
         i64::try_from(offset).ok().map(Offset)
     }
 
+    /// Loads the slots of keys that are about to be used. Each is a cache miss, and in this loop the CPU waits
+    /// for all of them at once.
+    pub(super) fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
+        let slots = keys.filter_map(|hash| self.slots.get(self.first_slot(hash)));
+        std::hint::black_box(slots.fold(0, |all, slot| all ^ slot[0] ^ slot[2]));
+    }
+
     /// The last offset that the map covers.
     pub(super) fn latest(&self) -> Offset {
         self.latest
@@ -150,7 +156,7 @@ impl OffsetMap {
     /// The slot that has the hash, or the empty one where it belongs.
     fn find(&self, hash: KeyHash) -> usize {
         let count = self.slots.len();
-        let mut at = usize::try_from(hash.0 % u64::try_from(count).unwrap_or(1)).unwrap_or_default();
+        let mut at = self.first_slot(hash);
         while let Some(slot) = self.slots.get(at) {
             if slot[2] == EMPTY || (slot[0], slot[1]) == hash {
                 break;
@@ -158,6 +164,12 @@ impl OffsetMap {
             at = if at + 1 == count { 0 } else { at + 1 };
         }
         at
+    }
+
+    /// Scales the hash to the table's size, which is faster than a remainder.
+    fn first_slot(&self, hash: KeyHash) -> usize {
+        let scaled = (u128::from(hash.0) * self.slots.len() as u128) >> u64::BITS;
+        usize::try_from(scaled).unwrap_or_default()
     }
 }
 

@@ -11,6 +11,8 @@ use std::ops::ControlFlow;
 
 /// A body that decompresses to at most this size, as nearly all do, is not decompressed again for a rewrite.
 const MAX_KEPT_BYTES: usize = 4 << 20;
+/// The records that are passed on together, so that their keys can be prefetched from the offset map.
+const GROUP_LEN: usize = 64;
 
 /// What decides whether a record is retained.
 #[derive(Clone, Copy, Debug)]
@@ -35,23 +37,23 @@ pub(super) struct Scanner<'a> {
 }
 
 impl Scanner<'_> {
-    /// Calls `each` for the batch's records, until it breaks.
+    /// Calls `each` for the batch's records, a group at a time, until it breaks.
     pub(super) fn scan(
         self,
         batch: &Batch,
-        each: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+        each: impl FnMut(&[ScannedRecord]) -> ControlFlow<()>,
     ) -> Result<(), CompressionError> {
         self.scan_keeping(batch, 0, each).map(drop)
     }
 
-    /// Calls `each` for all records. Returns the body in the form that is the cheapest to read again.
+    /// Calls `each` for all groups. Returns the body in the form that is the cheapest to read again.
     pub(super) fn scan_for_rewrite(
         self,
         batch: &Batch,
-        mut each: impl FnMut(ScannedRecord),
+        mut each: impl FnMut(&[ScannedRecord]),
     ) -> Result<Body, CompressionError> {
-        self.scan_keeping(batch, MAX_KEPT_BYTES, |record| {
-            each(record);
+        self.scan_keeping(batch, MAX_KEPT_BYTES, |group| {
+            each(group);
             ControlFlow::Continue(())
         })
     }
@@ -60,7 +62,7 @@ impl Scanner<'_> {
         self,
         batch: &Batch,
         max_kept: usize,
-        each: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+        each: impl FnMut(&[ScannedRecord]) -> ControlFlow<()>,
     ) -> Result<Body, CompressionError> {
         let stored = Body { codec: batch.header.compression()?, bytes: batch.body() };
         let max = self.max_decompressed_bytes;
@@ -82,9 +84,10 @@ impl Scanner<'_> {
         self,
         mut records: RecordStream<impl BufRead>,
         header: &BatchHeader,
-        mut each: impl FnMut(ScannedRecord) -> ControlFlow<()>,
+        mut each: impl FnMut(&[ScannedRecord]) -> ControlFlow<()>,
     ) -> io::Result<()> {
-        for _ in 0..header.record_count {
+        let mut group = Vec::with_capacity(GROUP_LEN);
+        for records_left in (0..header.record_count).rev() {
             let mut head = records.head()?;
             let mut hasher = self.hashing.start();
             let key = records.field(&mut head, &mut hasher)?.then(|| hasher.finish());
@@ -92,8 +95,12 @@ impl Scanner<'_> {
             records.skip_rest(head)?;
 
             let offset = Offset(header.base_offset).plus(head.offset_delta.into());
-            if each(ScannedRecord { offset, key, has_value }).is_break() {
-                return Ok(());
+            group.push(ScannedRecord { offset, key, has_value });
+            if group.len() == GROUP_LEN || records_left == 0 {
+                if each(&group).is_break() {
+                    return Ok(());
+                }
+                group.clear();
             }
         }
         records.expect_end()

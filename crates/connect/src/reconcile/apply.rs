@@ -1,12 +1,13 @@
 //! Writes the objects of a `KafkaConnect`, but only those that differ, and never a foreign one.
 
 use super::{Blocker, ConnectLoop};
-use crate::{json, kubernetes::Kind, workers::objects::belongs_to};
+use crate::{
+    json,
+    kubernetes::Kind,
+    workers::objects::{DESIRED_DIGEST, belongs_to},
+};
 use ottla_api::conditions::Outcome;
 use serde_json::{Value, json};
-
-/// Annotation: digest of the applied object. It reveals a field that the spec has dropped.
-const DESIRED_DIGEST: &str = "ottla.dev/desired";
 
 impl ConnectLoop {
     pub(super) async fn apply(&mut self, kind: Kind, mut desired: Value) -> Result<(), Blocker> {

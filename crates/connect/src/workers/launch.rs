@@ -3,7 +3,10 @@
 //! It is part of the pod template, so a release with another script would restart all workers. A StatefulSet
 //! therefore keeps its script until its template changes for another reason.
 
-use super::properties::{IMAGE_PLUGIN_PATH, POD_NAME};
+use super::{
+    objects::DESIRED_DIGEST,
+    properties::{IMAGE_PLUGIN_PATH, POD_NAME},
+};
 use crate::json;
 use serde_json::Value;
 
@@ -48,20 +51,32 @@ exit 1
 }
 
 /// The StatefulSet to apply: `desired`, but with the script of `live` if nothing else restarts the workers.
-pub fn keep_script(desired: Value, live: Option<&Value>) -> Value {
-    let digest = |set: &Value| json::digest(set.pointer(TEMPLATE).unwrap_or(&Value::Null));
-    let unchanged = live.and_then(|live| {
-        let mut kept = desired.clone();
-        *kept.pointer_mut(SCRIPT)? = live.pointer(SCRIPT)?.clone();
-        // Release 0.3.0 recorded no digest.
-        let is_same = json::annotation(live, TEMPLATE_DIGEST).is_none_or(|applied| applied == digest(&kept));
-        is_same.then_some(kept)
-    });
+pub fn keep_script(mut desired: Value, live: Option<&Value>) -> Value {
+    if let Some(unchanged) = live.and_then(|live| with_live_script(desired.clone(), live)) {
+        return unchanged;
+    }
 
-    let mut set = unchanged.unwrap_or(desired);
-    let applied = digest(&set);
+    let digest = json::digest(desired.pointer(TEMPLATE).unwrap_or(&Value::Null));
+    json::set(&mut desired, &["metadata", "annotations", TEMPLATE_DIGEST], digest.into());
+    desired
+}
+
+/// `None` if the templates differ in more than the script.
+fn with_live_script(mut set: Value, live: &Value) -> Option<Value> {
+    *set.pointer_mut(SCRIPT)? = live.pointer(SCRIPT)?.clone();
+    let template = set.pointer(TEMPLATE)?;
+
+    // Release 0.3.0 recorded only the whole object's digest. That also matches if Kubernetes has rewritten a
+    // value, such as `1000m` to `1`.
+    let Some(applied) = json::annotation(live, TEMPLATE_DIGEST) else {
+        let is_same = json::annotation(live, DESIRED_DIGEST) == Some(&json::digest(&set))
+            || json::includes(live.pointer(TEMPLATE)?, template);
+        return is_same.then_some(set);
+    };
+
+    let is_same = applied == json::digest(template);
     json::set(&mut set, &["metadata", "annotations", TEMPLATE_DIGEST], applied.into());
-    set
+    is_same.then_some(set)
 }
 
 #[cfg(test)]
@@ -77,17 +92,24 @@ mod tests {
 
     #[test]
     fn a_new_script_waits_for_another_change_of_the_template() {
-        let upgraded = keep_script(stateful_set("new", "a", 2), Some(&stateful_set("old", "a", 2)));
-        assert_eq!(json::text(&upgraded, SCRIPT), "old");
-        assert_eq!(keep_script(stateful_set("new", "a", 2), Some(&upgraded)), upgraded);
+        let first_release = stateful_set("old", "a", 2);
+        let later_release = keep_script(first_release.clone(), None);
+        for live in [first_release, later_release] {
+            assert_eq!(keep_script(stateful_set("new", "a", 2), Some(&live)), live);
 
-        let scaled = keep_script(stateful_set("new", "a", 3), Some(&upgraded));
-        assert_eq!(scaled["spec"], stateful_set("old", "a", 3)["spec"]);
+            let scaled = keep_script(stateful_set("new", "a", 3), Some(&live));
+            assert_eq!(scaled["spec"], stateful_set("old", "a", 3)["spec"]);
 
-        let changed = keep_script(stateful_set("new", "b", 3), Some(&scaled));
-        assert_eq!(changed, keep_script(stateful_set("new", "b", 3), None));
-        assert_eq!(json::text(&changed, SCRIPT), "new");
+            let changed = keep_script(stateful_set("new", "b", 3), Some(&scaled));
+            assert_eq!(changed["spec"], stateful_set("new", "b", 3)["spec"]);
+        }
 
+        let applied = stateful_set("old", "a", 2);
+        let mut rewritten = stateful_set("old", "as Kubernetes spells it", 2);
+        rewritten["metadata"]["annotations"][DESIRED_DIGEST] = json!(json::digest(&applied));
+        assert_eq!(keep_script(stateful_set("new", "a", 2), Some(&rewritten)), applied);
+
+        let changed = keep_script(stateful_set("new", "b", 3), None);
         let mut edited = changed.clone();
         *edited.pointer_mut(SCRIPT).unwrap() = json!("edited by hand");
         assert_eq!(keep_script(stateful_set("new", "b", 3), Some(&edited)), changed);

@@ -14,6 +14,8 @@ use ottla_api::{
 };
 use serde_json::{Value, json};
 
+/// Annotation: digest of the applied object. It reveals a field that the spec has dropped.
+pub const DESIRED_DIGEST: &str = "ottla.dev/desired";
 /// In Istio's ambient mode, all traffic between mesh pods arrives on this port. Outside a mesh, it is unused.
 const MESH_PORT: u16 = 15008;
 

@@ -167,10 +167,11 @@ authorization: {acls: [{resource: {type: cluster, name: old}, operation: Alter}]
 
     #[test]
     fn an_internal_topic_gets_no_resource_and_no_error() {
-        let converted = topic(&object("topicName: __schemas"), "demo");
+        let converted = topic(&object("topicName: __consumer_offsets"), "demo");
         assert!(
             converted.spec.is_none() && converted.findings.iter().all(|finding| !finding.outcome.is_error())
         );
+        assert!(topic(&object("topicName: __schemas"), "demo").spec.is_some(), "this one is not internal");
         assert_eq!(topic(&object("partitions: 3"), "demo").spec.unwrap().partitions, Some(3));
         assert_eq!(topic(&object("null"), "demo").spec.unwrap().cluster, "demo");
     }

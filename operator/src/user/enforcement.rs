@@ -96,7 +96,7 @@ fn is_generated_for_workers(user: &KafkaUser) -> bool {
 /// Secret to replace them must keep working.
 fn has_credentials(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> bool {
     let has_password = [Mechanism::Sha256, Mechanism::Sha512].into_iter().any(|mechanism| {
-        reconciler.image.security.scram.get(&(mechanism.code(), task.username.as_str().into())).is_some()
+        reconciler.image.security.scram.contains_key(&(mechanism.code(), task.username.as_str().into()))
     });
     has_password || task.cached.status.secret.is_some() || task.cached.has_recorded_certificate
 }

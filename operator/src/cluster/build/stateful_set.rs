@@ -445,8 +445,8 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
     };
     let advertised = env_from_config_map(node, names::ADVERTISED_LISTENERS, names::ADDRESSES);
 
-    // Services rely on the pod's port names. Its ConfigMap changes before the pod is replaced, and a container
-    // that restarts meanwhile must not bind other listeners to those ports.
+    // Services rely on the pod's port names. Its ConfigMap changes before the pod is replaced, and a
+    // container that restarts meanwhile must not bind other listeners to those ports.
     let listeners = node.is_broker().then(|| EnvVar {
         name: names::LISTENERS.to_owned(),
         value: Some(super::properties::bound_listeners(cluster, node)),

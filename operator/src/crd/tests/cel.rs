@@ -151,7 +151,8 @@ fn rejects_conflicting_listeners() {
 
 #[test]
 fn rejects_a_range_with_host_bits_unless_it_is_stored() {
-    let lists: [fn(&str) -> (&'static str, Value); 3] = [
+    type FieldWithRange = fn(&str) -> (&'static str, Value);
+    let lists: [FieldWithRange; 3] = [
         |range| ("loadBalancerSourceRanges", json!([range])),
         |range| ("allowFrom", json!([{"podSelector": {}}, {"ipBlock": {"cidr": range}}])),
         |range| {

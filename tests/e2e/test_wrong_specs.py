@@ -50,7 +50,8 @@ def is_left_to_the_operator(row):
     return row["refused"] == ABOVE_LIMIT and int(kube.api().read("/version")["minor"]) < 34
 
 
-@pytest.mark.warns("NoListener")  # the table's user has a password, and its cluster no listener that asks for one
+# The table's user has a password and ACLs, and its cluster has neither authentication nor authorization.
+@pytest.mark.warns("NoListener", "AclsNotEnforced")
 @pytest.mark.parametrize("row", REFUSED, ids=[row["name"] for row in REFUSED])
 def test_rejected_at_admission(row, request):
     if is_left_to_the_operator(row):

@@ -125,8 +125,8 @@ impl OffsetMap {
         i64::try_from(offset).ok().map(Offset)
     }
 
-    /// Loads the slots of keys that are about to be used. Each is a cache miss, and in this loop the CPU waits
-    /// for all of them at once.
+    /// Loads the slots of keys that are about to be used. Each is a cache miss, and in this loop the CPU
+    /// waits for all of them at once.
     pub(super) fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
         let slots = keys.filter_map(|hash| self.slots.get(self.first_slot(hash)));
         std::hint::black_box(slots.fold(0, |all, slot| all ^ slot[0] ^ slot[2]));

@@ -145,6 +145,9 @@ fn with_previous_exposure(listener: &Listener, before: &RecordedListener) -> Lis
     let mut held = before.listener.clone();
     if before.is_closed {
         held = Listener::new(listener.name.clone(), listener.port, ListenerType::Internal);
+    } else if held.type_.is_external() && !listener.type_.is_external() {
+        held = listener.clone();
+        held.allow_from.clone_from(&before.listener.allow_from);
     }
     held.port = listener.port;
     held.set_security(listener.tls(), listener.authentication().cloned());

@@ -276,3 +276,16 @@ fn allow_from_is_lifted_only_when_all_nodes_protect_the_listener() {
     assert_eq!(policies(&cluster), json!({"demo-a-clients": [9094, restricted["allowFrom"]]}));
     assert_eq!(policies(&edits.report_security("a", &[])), json!({"demo-a-clients": [9094, null]}));
 }
+
+#[test]
+fn a_listener_becomes_internal_at_once_even_if_its_allow_from_is_lifted() {
+    let mut restricted = open_node_port("a", 9094);
+    restricted["allowFrom"] = json!([{"ipBlock": {"cidr": "10.0.0.0/8"}}]);
+    let mut edits = Edits::start(&[restricted.clone()]);
+
+    let cluster = edits.edit(&[secured("a", 9094, "internal")]);
+    assert_eq!(service(&cluster, "demo-a-bootstrap").unwrap(), "ClusterIP 9094>9094");
+    assert_eq!(service(&cluster, "demo-main-0-a"), None);
+    assert_eq!(policies(&cluster), json!({"demo-a-clients": [9094, restricted["allowFrom"]]}));
+    assert_eq!(policies(&edits.report_security("a", &[])), json!({"demo-a-clients": [9094, null]}));
+}

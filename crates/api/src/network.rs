@@ -1,13 +1,11 @@
 //! `NetworkPolicy` settings and peers.
 
+use ipnet::IpNet;
 use kube::{KubeSchema, core::Rule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-};
+use std::collections::BTreeMap;
 
 /// Whether the operator creates NetworkPolicies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -120,20 +118,10 @@ impl Peer {
 /// The same range without host bits, such as `10.1.0.0/16` for `10.1.2.3/16`. Kubernetes ignores those bits
 /// up to 1.35, and refuses them from 1.36. Any other text is returned as it is.
 pub fn masked(cidr: &str) -> String {
-    without_host_bits(cidr).unwrap_or_else(|| cidr.to_owned())
-}
-
-/// `None` unless `cidr` is a range with host bits.
-fn without_host_bits(cidr: &str) -> Option<String> {
-    let (address, length) = cidr.split_once('/')?;
-    let address: IpAddr = address.parse().ok()?;
-    let length: u32 = length.parse().ok()?;
-
-    let network: IpAddr = match address {
-        IpAddr::V4(v4) => Ipv4Addr::from_bits(v4.to_bits() & !u32::MAX.unbounded_shr(length)).into(),
-        IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & !u128::MAX.unbounded_shr(length)).into(),
-    };
-    (network != address).then(|| format!("{network}/{length}"))
+    match cidr.parse::<IpNet>() {
+        Ok(range) if range != range.trunc() => range.trunc().to_string(),
+        _ => cidr.to_owned(),
+    }
 }
 
 /// Makes the ranges in a manifest [`masked`], so that the CRDs accept them in a new resource.

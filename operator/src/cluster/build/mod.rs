@@ -6,6 +6,7 @@ pub mod address;
 pub mod adoption;
 pub mod certificate_names;
 pub mod drill;
+pub mod environment;
 pub mod network_policy;
 mod object_store;
 pub mod pdb;

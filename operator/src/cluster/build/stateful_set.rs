@@ -1,11 +1,11 @@
 //! Builds one StatefulSet per node, with one replica and the `OnDelete` strategy, so that the operator
 //! controls when each pod gets a new template.
 
-use super::{names, requests, security};
+use super::{environment, names, requests, security};
 use crate::{
     cluster::{
         observe::rollout_restart,
-        spec::{Node, ValidatedCluster, configuration, object_store::StorePurpose},
+        spec::{Node, ValidatedCluster, object_store::StorePurpose},
     },
     context::PodIds,
     digest::digest,
@@ -15,11 +15,10 @@ use k8s_openapi::{
     api::{
         apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy},
         core::v1::{
-            Affinity, Capabilities, ConfigMapKeySelector, ConfigMapVolumeSource, Container, ContainerPort,
-            EnvVar, EnvVarSource, HTTPGetAction, Lifecycle, LifecycleHandler, ObjectFieldSelector,
-            PersistentVolumeClaimVolumeSource, PodAffinityTerm, PodAntiAffinity, PodSchedulingGate,
-            PodSecurityContext, PodSpec, PodTemplateSpec, Probe, SeccompProfile, SecretVolumeSource,
-            SecurityContext, SleepAction, TopologySpreadConstraint, Volume, VolumeMount,
+            Affinity, Capabilities, ConfigMapVolumeSource, Container, ContainerPort, HTTPGetAction,
+            Lifecycle, LifecycleHandler, PersistentVolumeClaimVolumeSource, PodAffinityTerm, PodAntiAffinity,
+            PodSchedulingGate, PodSecurityContext, PodSpec, PodTemplateSpec, Probe, SeccompProfile,
+            SecretVolumeSource, SecurityContext, SleepAction, TopologySpreadConstraint, Volume, VolumeMount,
             WeightedPodAffinityTerm,
         },
     },
@@ -29,24 +28,14 @@ use k8s_openapi::{
     },
 };
 use kube::ResourceExt;
-use ottla_api::cluster::{ListenerType, TopologyKey};
-use ottla_config::RackFile;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Long enough for a graceful shutdown that hands over leadership and flushes the logs.
-const TERMINATION_GRACE_SECONDS: i64 = 120;
+pub(super) const TERMINATION_GRACE_SECONDS: i64 = 120;
 
 /// How long a terminating pod keeps serving. kube-proxy syncs endpoint changes once per second.
 pub const PRE_STOP_SECONDS: i64 = 2;
-
-/// How long the node's pod may take to stop.
-fn grace_seconds(node: &Node) -> i64 {
-    let overrides = node.overrides.as_ref().and_then(|template| template.spec.as_ref());
-    let configured =
-        overrides.and_then(|spec| spec.termination_grace_period_seconds).or(node.pods.grace_period_seconds);
-    configured.unwrap_or(TERMINATION_GRACE_SECONDS)
-}
 
 /// Builds a node's StatefulSet. `deployed` is its existing one.
 pub fn build(
@@ -88,7 +77,7 @@ pub fn build(
         annotate(&mut template.metadata, names::DIRECTORIES_TO_FORMAT, &ids);
     }
     if let Some(key) = cluster.rack.filter(|_| node.is_broker()) {
-        add_rack_file(&mut template, key);
+        environment::add_rack_file(&mut template, key);
     }
 
     // This is not worth a restart, so the digests do not cover it. A running pod's successor gets it.
@@ -130,21 +119,6 @@ pub fn build(
 fn annotate(metadata: &mut Option<ObjectMeta>, key: &str, value: &str) {
     let annotations = metadata.get_or_insert_default().annotations.get_or_insert_default();
     annotations.insert(key.to_owned(), value.to_owned());
-}
-
-/// Tells the broker where to find its rack if the pod lacks the topology label. The variables are not part of
-/// the digest, so that they restart no pod. Brokers before 0.3.0 ignore them.
-fn add_rack_file(template: &mut PodTemplateSpec, key: TopologyKey) {
-    let mut containers = template.spec.iter_mut().flat_map(|spec| &mut spec.containers);
-    let Some(broker) = containers.find(|container| container.name == names::BROKER_CONTAINER) else { return };
-
-    let path = EnvVar {
-        name: RackFile::PATH_VARIABLE.to_owned(),
-        value: Some(format!("{}/{}", names::CONFIG_DIRECTORY, key.rack_file())),
-        ..EnvVar::default()
-    };
-    let host = env_from_field(RackFile::HOST_VARIABLE, "spec.nodeName".to_owned());
-    broker.env.get_or_insert_default().extend([path, host]);
 }
 
 /// The template digest of `set` and its pod, if the newly rendered `content` is equivalent. A StatefulSet
@@ -195,19 +169,11 @@ pub(super) fn pod_digest(
             .map(|list| list.into_iter().filter(|c| c.name != names::FORMAT_CONTAINER).collect::<Vec<_>>())
             .filter(|list| !list.is_empty());
     }
-    remove_listeners_variable(&mut template);
+    environment::remove_listeners_variable(&mut template);
 
     match unknown_fields {
         None => digest(&json!([template, properties])),
         Some(unknown_fields) => digest(&json!([template, properties, unknown_fields])),
-    }
-}
-
-/// Removes the variable that repeats the property `listeners`, and that pods of earlier releases lack.
-pub fn remove_listeners_variable(template: &mut PodTemplateSpec) {
-    let containers = template.spec.iter_mut().flat_map(|spec| &mut spec.containers);
-    for broker in containers.filter(|container| container.name == names::BROKER_CONTAINER) {
-        broker.env.iter_mut().for_each(|env| env.retain(|variable| variable.name != names::LISTENERS));
     }
 }
 
@@ -328,13 +294,17 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
         true => (
             format!("$({})", names::CLUSTER_ID_ENV),
             vec![
-                cluster_id(cluster),
-                env_from_annotation(names::INITIAL_CONTROLLERS_ENV, names::FORMAT_OPTION),
+                environment::cluster_id(cluster),
+                environment::from_annotation(names::INITIAL_CONTROLLERS_ENV, names::FORMAT_OPTION),
             ],
         ),
         false => (
             cluster.cluster_id.to_string(),
-            vec![env_from_config_map(node, names::INITIAL_CONTROLLERS_ENV, names::INITIAL_CONTROLLERS_ENV)],
+            vec![environment::from_config_map(
+                node,
+                names::INITIAL_CONTROLLERS_ENV,
+                names::INITIAL_CONTROLLERS_ENV,
+            )],
         ),
     };
 
@@ -372,7 +342,7 @@ fn broker_container(cluster: &ValidatedCluster, node: &Node) -> Container {
         args: Some(vec![config_path()]),
         // Lets `kubectl exec POD -- bin/kafka-topics.sh` work as in Kafka tutorials.
         working_dir: Some("/opt/kafka".to_owned()),
-        env: Some(environment(cluster, node)),
+        env: Some(environment::of_broker(cluster, node)),
         ports: Some(container_ports(cluster, node)),
         liveness_probe: Some(probe("/livez", 10, 6)),
         readiness_probe: Some(probe("/readyz", 1, 5)),
@@ -393,89 +363,6 @@ fn pre_stop_sleep() -> LifecycleHandler {
 
 fn config_path() -> String {
     format!("{}/{}", names::CONFIG_DIRECTORY, names::CONFIG_FILE)
-}
-
-/// A variable from the node's ConfigMap, so that its value can change between starts.
-fn env_from_config_map(node: &Node, name: &str, key: &str) -> EnvVar {
-    let source = ConfigMapKeySelector { name: node.name.clone(), key: key.to_owned(), optional: None };
-    EnvVar {
-        name: name.to_owned(),
-        value_from: Some(EnvVarSource { config_map_key_ref: Some(source), ..EnvVarSource::default() }),
-        ..EnvVar::default()
-    }
-}
-
-fn env_from_field(name: &str, path: String) -> EnvVar {
-    EnvVar {
-        name: name.to_owned(),
-        value_from: Some(EnvVarSource {
-            field_ref: Some(ObjectFieldSelector { field_path: path, api_version: None }),
-            ..EnvVarSource::default()
-        }),
-        ..EnvVar::default()
-    }
-}
-
-fn env_from_annotation(name: &str, key: &str) -> EnvVar {
-    env_from_field(name, format!("metadata.annotations['{key}']"))
-}
-
-/// If the controllers use ephemeral storage, the cluster ID changes whenever they all start empty. It is then
-/// read from a pod annotation instead of being part of the template.
-fn cluster_id(cluster: &ValidatedCluster) -> EnvVar {
-    if cluster.has_ephemeral_quorum() {
-        return env_from_annotation(names::CLUSTER_ID_ENV, names::CLUSTER_ID);
-    }
-    EnvVar {
-        name: names::CLUSTER_ID_ENV.to_owned(),
-        value: Some(cluster.cluster_id.to_string()),
-        ..EnvVar::default()
-    }
-}
-
-fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
-    let host_ip = env_from_field(names::HOST_IP, "status.hostIP".to_owned());
-    let advertises_pod_ip =
-        node.is_broker() && cluster.listeners.iter().any(|l| l.type_ == ListenerType::PodIp);
-    let pod_ip = advertises_pod_ip.then(|| env_from_field(names::POD_IP, "status.podIP".to_owned()));
-    let security = EnvVar {
-        name: names::SECURITY_PATH.to_owned(),
-        value: Some(security::path(names::SECURITY_FILE)),
-        ..EnvVar::default()
-    };
-    let advertised = env_from_config_map(node, names::ADVERTISED_LISTENERS, names::ADDRESSES);
-
-    // Services rely on the pod's port names. Its ConfigMap changes before the pod is replaced, and a
-    // container that restarts meanwhile must not bind other listeners to those ports.
-    let listeners = node.is_broker().then(|| EnvVar {
-        name: names::LISTENERS.to_owned(),
-        value: Some(super::properties::bound_listeners(cluster, node)),
-        ..EnvVar::default()
-    });
-
-    // Half of the grace period is for waiting while other nodes still need this broker, and half for closing
-    // its logs. It is set through a variable, which releases without this property ignore.
-    let is_configured = configuration::all_properties(cluster, node).contains_key("ottla.stop.patience.ms");
-    let shutdown_delay = (node.is_broker() && !is_configured).then(|| EnvVar {
-        name: names::SHUTDOWN_DELAY_TIMEOUT.to_owned(),
-        value: Some((grace_seconds(node) * 500).to_string()),
-        ..EnvVar::default()
-    });
-
-    // Kubernetes 1.35 copies the topology label from the Kubernetes node to the pod at scheduling. Without
-    // the label, the variable is empty.
-    let rack = cluster.rack.filter(|_| node.is_broker());
-    let rack =
-        rack.map(|label| env_from_field(names::RACK, format!("metadata.labels['{}']", label.as_str())));
-
-    [host_ip]
-        .into_iter()
-        .chain(pod_ip)
-        .chain([cluster_id(cluster), advertised, security])
-        .chain(listeners)
-        .chain(shutdown_delay)
-        .chain(rack)
-        .collect()
 }
 
 fn container_ports(cluster: &ValidatedCluster, node: &Node) -> Vec<ContainerPort> {

@@ -148,9 +148,9 @@ fn refresh_addresses(
     let mut data = rendered.clone();
     if line(old, ROLES) != line(new, ROLES) {
         data.extend(before.get_key_value(names::ADDRESSES).map(|(key, value)| (key.clone(), value.clone())));
-    } else if bound_listeners(before) != bound_listeners(rendered) {
+    } else if listener_entries(before) != listener_entries(rendered) {
         // The last ready revision can have older addresses than the ConfigMap.
-        let previous = existing.filter(|existing| bound_listeners(existing) == bound_listeners(before));
+        let previous = existing.filter(|existing| listener_entries(existing) == listener_entries(before));
         data.insert(names::ADDRESSES.to_owned(), merge_addresses(previous.unwrap_or(before), rendered));
     }
 
@@ -163,7 +163,7 @@ fn refresh_addresses(
 }
 
 /// The entries of `listeners`, such as `INTERNAL://:9092`.
-fn bound_listeners(data: &BTreeMap<String, String>) -> Vec<&str> {
+fn listener_entries(data: &BTreeMap<String, String>) -> Vec<&str> {
     let properties = data.get(names::CONFIG_FILE).map_or("", String::as_str);
     let value = properties.lines().find_map(|line| line.strip_prefix(LISTENERS));
     value.unwrap_or_default().split(',').collect()
@@ -171,9 +171,9 @@ fn bound_listeners(data: &BTreeMap<String, String>) -> Vec<&str> {
 
 /// An address for each listener of `previous`. It is the `rendered` one, unless the listener was changed.
 fn merge_addresses(previous: &BTreeMap<String, String>, rendered: &BTreeMap<String, String>) -> String {
-    let rendered_listeners = bound_listeners(rendered);
+    let rendered_listeners = listener_entries(rendered);
     let mut merged = Vec::new();
-    for listener in bound_listeners(previous) {
+    for listener in listener_entries(previous) {
         let source = if rendered_listeners.contains(&listener) { rendered } else { previous };
         let mut addresses = source.get(names::ADDRESSES).map_or("", String::as_str).split(',');
         merged.extend(addresses.find(|address| address.split(':').next() == listener.split(':').next()));

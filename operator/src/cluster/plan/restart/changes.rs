@@ -1,7 +1,7 @@
 //! Lists the fields that a restart will change in a node. Configuration values are omitted, because they may
 //! be secret.
 
-use crate::cluster::build::{NodeWorkload, stateful_set};
+use crate::cluster::build::{NodeWorkload, environment};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod, PodTemplateSpec},
@@ -84,7 +84,7 @@ fn comparable(template: &PodTemplateSpec) -> Value {
     if let Some(containers) = template.spec.as_mut().and_then(|spec| spec.init_containers.as_mut()) {
         containers.retain(|container| container.name != names::FORMAT_CONTAINER);
     }
-    stateful_set::remove_listeners_variable(&mut template);
+    environment::remove_listeners_variable(&mut template);
     serde_json::to_value(template).unwrap_or_default()
 }
 

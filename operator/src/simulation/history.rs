@@ -30,6 +30,8 @@ pub enum Step {
     ToggleApproval,
     Approve,
     ToggleRolloutPause,
+    /// Sets or removes the annotation that pauses reconciliation.
+    PauseReconciliation(bool),
     EditListeners(Layout),
     ToggleHibernation,
     Scale(usize),

@@ -2,7 +2,7 @@
 //! node port reaches none that admits anonymous clients.
 
 use super::{
-    api::{CLUSTERS, Object, SERVICES, items, text},
+    api::{CLUSTERS, Object, PODS, SERVICES, items, text},
     harness::CheckResult,
     history::{History, Step, fault, pick},
     kafka::Node,
@@ -28,6 +28,8 @@ pub enum Layout {
     Renamed,
     /// The plaintext listener has become a node port too.
     Exposed,
+    /// The node port has become an internal plaintext listener.
+    Inside,
 }
 
 impl Layout {
@@ -44,6 +46,7 @@ impl Layout {
             Self::Swapped => vec![plain(9096), node_port("outside", 9095)],
             Self::Renamed => vec![plain(9095), node_port("renamed", 9096)],
             Self::Exposed => vec![node_port("plain", 9095), node_port("outside", 9096)],
+            Self::Inside => vec![plain(9095), json!({"name": "outside", "port": 9096, "type": "internal"})],
         }
     }
 }
@@ -128,33 +131,49 @@ pub fn check_converged(world: &World, layout: Layout) -> CheckResult {
     Ok(())
 }
 
+fn draw_edit(rng: &mut Rng) -> Step {
+    use Layout::{Both, Exposed, Inside, Renamed, Swapped, TakenOver};
+    Step::EditListeners(pick(rng, &[Layout::None, Both, TakenOver, Swapped, Renamed, Exposed, Inside]))
+}
+
+fn draw_wait(rng: &mut Rng) -> Step {
+    Step::Wait { seconds: pick(rng, &[0, 1, 3, 10, 30, 60]) }
+}
+
 pub fn generate(seed: u64) -> History {
-    use Layout::{Both, Exposed, Renamed, Swapped, TakenOver};
     let rng = &mut Rng::new(seed);
     let replicas = if rng.one_in(3) { 1 } else { 3 };
     let is_secured = rng.one_in(2);
 
-    let mut steps = vec![Step::EditListeners(Both), Step::Settle];
+    let mut steps = vec![Step::EditListeners(Layout::Both), Step::Settle];
     steps.extend(rng.one_in(2).then_some(Step::ToggleApproval));
     for _ in 0..2 + rng.below(4) {
         steps.extend(rng.one_in(3).then(|| fault(rng)));
-        steps.push(match rng.below(12) {
-            0 | 1 => Step::Approve,
-            2 => Step::ToggleRolloutPause,
-            3 => Step::ToggleTypo,
-            4 => {
-                pick(rng, &[Step::Scale(4), Step::ToggleHibernation, Step::ToggleMissingImage, Step::Reapply])
-            }
-            _ => Step::EditListeners(pick(rng, &[Layout::None, Both, TakenOver, Swapped, Renamed, Exposed])),
-        });
-        steps.push(Step::Wait { seconds: pick(rng, &[0, 1, 3, 10, 30, 60]) });
+        match rng.below(13) {
+            0 | 1 => steps.push(Step::Approve),
+            2 => steps.push(Step::ToggleRolloutPause),
+            3 => steps.push(Step::ToggleTypo),
+            4 => steps.push(pick(
+                rng,
+                &[Step::Scale(4), Step::ToggleHibernation, Step::ToggleMissingImage, Step::Reapply],
+            )),
+            5 => steps.extend([
+                Step::PauseReconciliation(true),
+                draw_edit(rng),
+                Step::DeleteOfNode(PODS, 0),
+                draw_wait(rng),
+                Step::PauseReconciliation(false),
+            ]),
+            _ => steps.push(draw_edit(rng)),
+        }
+        steps.push(draw_wait(rng));
     }
     History { replicas, is_secured, steps }
 }
 
 #[test]
 fn generated_listener_edits_keep_the_invariants() {
-    for seed in seeds::from_environment("OTTLA_OPERATOR_LISTENERS", 0, 3) {
+    for seed in seeds::sample("OTTLA_OPERATOR_LISTENERS", 3) {
         run(seed, &generate(seed), None).unwrap_or_else(|failure| panic!("{failure}"));
         println!("seed {seed} passes");
     }
@@ -174,7 +193,7 @@ fn old_listeners_work_while_their_restart_awaits_approval() {
         edit(driver, &[Step::EditListeners(Layout::Both), Step::Settle, Step::ToggleApproval])?;
 
         // Neither a new operator nor a new pod knows the previous spec by itself.
-        let restarts = [Step::Crash { after_writes: 0, down_seconds: 2 }, Step::DeleteOfNode("pods", 0)];
+        let restarts = [Step::Crash { after_writes: 0, down_seconds: 2 }, Step::DeleteOfNode(PODS, 0)];
         edit(driver, &[Step::EditListeners(Layout::TakenOver), Step::Wait { seconds: 10 }])?;
         edit(driver, &[&restarts[..], &[Step::Wait { seconds: 60 }]].concat())?;
         {

@@ -227,6 +227,11 @@ impl DesiredResources {
             Step::ToggleMissingImage => spec.has_missing_image ^= true,
             Step::ToggleApproval => spec.needs_approval ^= true,
             Step::ToggleRolloutPause => spec.is_rollout_paused ^= true,
+            Step::PauseReconciliation(is_paused) => {
+                let annotations = json!({names::PAUSE_RECONCILIATION: is_paused.then_some("true")});
+                let patch = json!({"metadata": {"annotations": annotations}});
+                world.kube.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
+            }
             Step::EditListeners(layout) => {
                 spec.listener_layout = layout;
                 world.invariants.has_edited_listeners = true;

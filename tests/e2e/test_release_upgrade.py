@@ -4,8 +4,10 @@ import kube
 import pytest
 import releases
 from example_cluster import ExampleCluster
+from proof import BESIDE, Load
 from test_enabling_security import processes
 from test_pvc_retention import ca_secrets
+from test_users import LISTENERS, TOPIC, acls, consume, produce_as, secret
 
 pytestmark = [pytest.mark.full, pytest.mark.alone]
 
@@ -58,3 +60,60 @@ def test_brokers_restart_only_after_approval_and_lose_nothing(released, report):
     cluster.round_trip("new-brokers")
     acked = load.stop().verify(180, leaders_change=True)["acked"]
     report(f"upgrade from {releases.LAST}: rolling restart in {seconds:.0f} s, {acked} records acknowledged, none lost")
+
+
+def kafka_tool(name, *arguments):
+    return kube.kubectl("exec", f"{NAME}-main-0-0", "-c", "broker", "--", name, "--bootstrap-server=localhost:9094", *arguments)
+
+
+def services():
+    found = kube.items("services", f"ottla.dev/cluster={NAME}")
+    return {it["metadata"]["uid"]: it["spec"] for it in found}
+
+
+def degraded_reason(user):
+    return kube.condition(kube.get("kafkauser", user), "Degraded").get("reason")
+
+
+def create_with_old_defaults():
+    """Applies what the release accepted without a word: an open node port, an adopted topic and ACLs without an authorizer."""
+    outside = {"name": "outside", "port": 9094, "type": "nodeport"}
+    kube.apply(kube.cluster(NAME, replicas=3, listeners=[LISTENERS[0], outside]))
+    kube.until_settled(NAME, 240)
+
+    kafka_tool("kafka-topics.sh", "--create", f"--topic={TOPIC}", "--partitions=1", "--config=retention.ms=-1")
+    kube.apply(
+        kube.topic(TOPIC, NAME), kube.user("ada", NAME, authentication={"type": "scram-sha-512"}, authorization=acls("Read"))
+    )
+    kube.until_ready("kafkatopic", TOPIC)
+    kube.until_ready("kafkauser", "ada")
+
+
+@pytest.mark.warns("AclsNotEnforced")
+def test_what_relied_on_the_old_defaults_keeps_working_without_a_restart(released):
+    create_with_old_defaults()
+    produce_as("ada", "before")
+    load = Load(NAME, *BESIDE, "--topic=load", "--seconds=1200", listener="outside")
+    before = processes(NAME), services(), secret("ada")
+
+    upgrade_the_chart()
+    kube.until("the new operator's plan", lambda: kube.get("kafkacluster", NAME)["status"].get("plan"), 120)
+    kube.until("the user's report", lambda: degraded_reason("ada") == "AclsNotEnforced")
+    for kind, name in (("kafkacluster", NAME), ("kafkatopic", TOPIC), ("kafkauser", "ada")):
+        kube.until_ready(kind, name)
+
+    # An edit must not end the listener's exemption.
+    kube.patch(NAME, config={"log.retention.ms": 86400000})
+    kube.until_ready("kafkacluster", NAME)
+
+    produce_as("ada", "after")
+    assert consume("ada") == ["before", "after"]
+    assert "retention.ms=-1" in kafka_tool("kafka-configs.sh", "--describe", f"--topic={TOPIC}")
+    load.stop().verify(180)
+    assert (processes(NAME), services(), secret("ada")) == before
+
+    # The release stored its default. Without the field, the topic counts as adopted.
+    assert kube.get("kafkatopic", TOPIC)["spec"]["deletionPolicy"] == "Delete"
+    kube.kubectl("patch", "kafkatopic", TOPIC, "--type=merge", "-p", '{"spec": {"deletionPolicy": null}}')
+    kube.delete("kafkatopic", TOPIC)
+    assert consume("ada") == ["before", "after"]

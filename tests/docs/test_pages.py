@@ -85,10 +85,15 @@ mod model;
 
 
 def test_annotations_must_agree_with_the_source(repository):
-    files = {"operator/src/a.rs": '"ottla.dev/a" "ottla.dev/new"', names.ANNOTATIONS: "| `ottla.dev/a` |\n| `ottla.dev/old` |"}
+    files = {
+        "operator/src/a.rs": '"ottla.dev/a" "ottla.dev/internal" "ottla.dev/new"',
+        names.ANNOTATIONS: "| `ottla.dev/a` |\n| `ottla.dev/old` |",
+        names.INTERNAL_ANNOTATIONS: "| `ottla.dev/internal` | `ottla.dev/new` |\n| `ottla.dev/old-internal` |",
+    }
     assert differences(names.check_annotations(repository(files))) == [
         "add the annotation or label ottla.dev/new",
         "remove the annotation or label ottla.dev/old",
+        "remove the annotation or label ottla.dev/old-internal",
     ]
 
 

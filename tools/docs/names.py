@@ -8,6 +8,7 @@ from repository import Repository
 
 CONDITIONS = "docs/operations/conditions.md"
 ANNOTATIONS = "docs/reference/annotations.md"
+INTERNAL_ANNOTATIONS = "docs/dev/formats.md"
 ENVIRONMENT = "docs/reference/environment.md"
 
 REASON = r"[A-Z][a-z][A-Za-z]+"
@@ -59,8 +60,13 @@ def check_reasons(repository: Repository) -> Iterator[str]:
 
 def check_annotations(repository: Repository) -> Iterator[str]:
     used = find(f'"({ANNOTATION})"', repository.rust("operator/", "crates/"))
-    documented = {it for it in pages.read(repository, ANNOTATIONS).table_keys() if re.fullmatch(ANNOTATION, it)}
-    yield from compare(ANNOTATIONS, "annotation or label", documented, used, used)
+    public, internal = (
+        {it for it in pages.read(repository, page).table_keys() if re.fullmatch(ANNOTATION, it)}
+        for page in (ANNOTATIONS, INTERNAL_ANNOTATIONS)
+    )
+    hint = f". If users do not need it, add it to {INTERNAL_ANNOTATIONS} instead"
+    yield from compare(ANNOTATIONS, "annotation or label", public, used - internal, used, hint)
+    yield from compare(INTERNAL_ANNOTATIONS, "annotation or label", internal, set(), used)
 
 
 def check_environment(repository: Repository) -> Iterator[str]:

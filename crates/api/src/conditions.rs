@@ -99,12 +99,26 @@ pub enum State {
     ReadyProgressing,
     /// Not available yet, but making progress.
     Progressing,
+    /// The whole spec is applied, but there is a problem.
+    ReadyWithWarning,
     /// Still available with the previous spec, but there is a problem.
     ReadyDegraded,
     /// Unavailable because of a problem.
     Degraded,
     /// Stopped at the user's request.
     Stopped,
+}
+
+impl State {
+    /// Whether `Ready` is `True`.
+    pub fn is_ready(self) -> bool {
+        matches!(self, Self::Ready | Self::ReadyProgressing | Self::ReadyWithWarning | Self::ReadyDegraded)
+    }
+
+    /// Whether `Degraded` is `True`.
+    pub fn is_degraded(self) -> bool {
+        matches!(self, Self::ReadyWithWarning | Self::ReadyDegraded | Self::Degraded)
+    }
 }
 
 impl Outcome {
@@ -124,6 +138,11 @@ impl Outcome {
         Self { reason, message: message.into(), state }
     }
 
+    /// Degraded although the whole spec is applied, so that Helm, Flux and `kubectl wait` do not wait.
+    pub fn warning(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into(), state: State::ReadyWithWarning }
+    }
+
     /// Builds the three standard conditions, and `Reconciling` if it applies. A condition whose status is
     /// unchanged keeps its transition time from `previous`.
     pub fn conditions(
@@ -132,14 +151,21 @@ impl Outcome {
         generation: Option<i64>,
         now: Timestamp,
     ) -> Vec<Condition> {
-        let (ready, progressing, degraded) = match self.state {
-            State::Ready => (true, false, false),
-            State::ReadyProgressing => (true, true, false),
-            State::Progressing => (false, true, false),
-            State::ReadyDegraded => (true, false, true),
-            State::Degraded => (false, false, true),
-            State::Stopped => (false, false, false),
-        };
+        self.conditions_with_spec_in_effect(previous, generation, generation, now)
+    }
+
+    /// As [`Self::conditions`], if the spec of `generation` is rejected and that of `in_effect` is reconciled
+    /// instead. A resource that becomes ready meanwhile is ready only for the latter.
+    pub fn conditions_with_spec_in_effect(
+        &self,
+        previous: &[Condition],
+        generation: Option<i64>,
+        in_effect: Option<i64>,
+        now: Timestamp,
+    ) -> Vec<Condition> {
+        let ready = self.state.is_ready();
+        let progressing = matches!(self.state, State::ReadyProgressing | State::Progressing);
+        let degraded = self.state.is_degraded();
         let condition = |type_, is_true, has_reason| {
             let why = if has_reason { (self.reason, self.message.clone()) } else { AS_EXPECTED };
             condition(type_, is_true, why, previous, generation, now)
@@ -149,9 +175,11 @@ impl Outcome {
         let previous_ready = previous
             .iter()
             .find(|entry| entry.type_ == ConditionType::Ready.as_str() && entry.status == "True");
-        let ready_generation = previous_ready
-            .filter(|_| runs_previous_spec)
-            .map_or(generation, |entry| entry.observed_generation);
+        let ready_generation = if runs_previous_spec {
+            previous_ready.map_or(in_effect, |entry| entry.observed_generation)
+        } else {
+            generation
+        };
 
         // `Ready` always has the reason. The other conditions have it only when they are `True`.
         let mut conditions = vec![
@@ -345,7 +373,8 @@ mod tests {
             (State::ReadyDegraded, 3, true),
             (State::Ready, 3, false),
             (State::ReadyDegraded, 4, true),
-            (State::Degraded, 4, false),
+            (State::ReadyWithWarning, 5, false),
+            (State::Degraded, 6, false),
         ] {
             let outcome = Outcome { reason: "Why", message: String::new(), state };
             conditions = outcome.conditions(&conditions, Some(generation), at(1));
@@ -353,6 +382,17 @@ mod tests {
             let found = find(ConditionType::Reconciling, &conditions).map(|it| (&*it.status, &*it.reason));
             assert_eq!(found, expected.then_some(("True", "Why")), "{state:?} at {generation}");
         }
+    }
+
+    #[test]
+    fn a_resource_that_recovers_while_its_spec_is_rejected_is_ready_for_the_earlier_one() {
+        let rejected = |is_serving| Outcome::degraded("InvalidSpec", "spec.config[a]", is_serving);
+        let down = rejected(false).conditions_with_spec_in_effect(&[], Some(3), Some(2), at(1));
+        assert_eq!(applied_generation(&down), Some(3));
+
+        let recovered = rejected(true).conditions_with_spec_in_effect(&down, Some(3), Some(2), at(2));
+        assert_eq!(applied_generation(&recovered), Some(2));
+        assert!(is_true(ConditionType::Reconciling, &recovered));
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub fn while_serving(outcome: Outcome, is_serving: bool) -> Outcome {
 }
 
 pub fn is_degraded(outcome: &Outcome) -> bool {
-    matches!(outcome.state, State::Degraded | State::ReadyDegraded)
+    outcome.state.is_degraded()
 }
 
 #[cfg(test)]

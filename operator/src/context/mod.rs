@@ -32,7 +32,7 @@ use crate::{
 };
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::runtime::events::EventType;
-use ottla_api::conditions::{Outcome, State};
+use ottla_api::conditions::Outcome;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
@@ -123,7 +123,7 @@ impl Context {
         }
 
         let type_ = match outcome.state {
-            State::Degraded | State::ReadyDegraded => EventType::Warning,
+            state if state.is_degraded() => EventType::Warning,
             _ => EventType::Normal,
         };
         report::event(self, object, type_, outcome.reason, outcome.message.clone()).await;

@@ -58,7 +58,7 @@ pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &TenantStatusIn
     let problem =
         unenforced.or_else(|| wrong_namespace(tenant, inputs)).or_else(|| exceeded_limit(tenant, usage));
     match problem {
-        Some((reason, message)) => Outcome::degraded(reason, message, true),
+        Some((reason, message)) => Outcome::warning(reason, message),
         None => Outcome::ready(format!("the tenant can use names that start with {}", tenant.spec.prefix)),
     }
 }
@@ -137,7 +137,7 @@ mod tests {
         };
 
         assert_eq!(condition(4, &[], None), ("Ready", State::Ready));
-        assert_eq!(condition(5, &[], None), (LIMIT_EXCEEDED, State::ReadyDegraded));
+        assert_eq!(condition(5, &[], None), (LIMIT_EXCEEDED, State::ReadyWithWarning));
         assert_eq!(condition(4, &["shop".into()], None).0, "InvalidNamespace");
         assert_eq!(condition(4, &[], Some("unknown property".into())).0, "LimitNotEnforced");
     }

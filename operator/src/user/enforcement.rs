@@ -51,7 +51,7 @@ pub fn warning(reconciler: &UserReconciler<'_>, user: &KafkaUser) -> Option<Outc
         "spec.authorization.acls: {cause}, so the user has full access. {fix}, or remove the ACLs if full \
          access is intended"
     );
-    Some(Outcome::degraded(ACLS_NOT_ENFORCED, message, true))
+    Some(Outcome::warning(ACLS_NOT_ENFORCED, message))
 }
 
 /// Whether a user's own Secret has a password or a certificate, as after a restore or an adoption.

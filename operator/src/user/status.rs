@@ -132,7 +132,7 @@ fn outcome(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Outcome {
             "spec.authentication: no listener of KafkaCluster {cluster} uses authentication type \
              {listener_type}; change spec.authentication.type, or add such a listener to the cluster"
         );
-        Some(Outcome::degraded("NoListener", message, true))
+        Some(Outcome::warning("NoListener", message))
     };
 
     let ready = || {

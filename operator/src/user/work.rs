@@ -401,15 +401,9 @@ impl<'a> UserTask<'a> {
             self.not_after.map(|time| time.to_string()).or(previous.certificate_not_after.clone());
 
         let generation = self.user.metadata.generation;
-        let mut conditions = outcome.conditions(&previous.conditions, generation, at);
-        if outcome.reason == ACLS_NOT_ENFORCED {
-            // The whole spec is applied. With an older generation, `kubectl wait` would never see `Ready`.
-            conditions.iter_mut().for_each(|condition| condition.observed_generation = generation);
-        }
-
         KafkaUserStatus {
             observed_generation: generation,
-            conditions,
+            conditions: outcome.conditions(&previous.conditions, generation, at),
             username: Some(self.username.clone()),
             secret,
             certificate_not_after: not_after

@@ -58,8 +58,7 @@ impl Rejection {
             message += &format!(", with {}: {}", last.reason, last.message);
         }
 
-        let is_ready = matches!(last.state, State::Ready | State::ReadyProgressing | State::ReadyDegraded);
-        Outcome::degraded(self.reason, message, is_ready)
+        Outcome::degraded(self.reason, message, last.state.is_ready())
     }
 }
 

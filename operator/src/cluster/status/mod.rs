@@ -25,6 +25,7 @@ use super::{
     act::finalization, observe::pod, plan::restart::gate::RolloutBlocker, spec::protections, volumes,
 };
 use crate::{
+    clock,
     context::{Context, report},
     write::WriteError,
 };
@@ -90,6 +91,12 @@ pub async fn publish(
         extra_conditions
             .iter_mut()
             .for_each(|condition| condition.observed_generation = rejection.last_valid_generation);
+        extra_conditions.extend(reported.conditions_with_spec_in_effect(
+            inputs.conditions(),
+            inputs.resource.metadata.generation,
+            rejection.last_valid_generation,
+            clock::now(),
+        ));
     }
 
     extra_conditions.push(volumes.condition);

@@ -9,7 +9,7 @@ use super::{
     plan::{self, ExistingTopic, ResourcesByTopic, TopicPlan, TopicResources, TopicStep},
     resource::{Overrides, Topic},
     status::update::{ObservedTopic, StatusUpdate},
-    tenancy::{self, UNKNOWN_READER},
+    tenancy,
 };
 use crate::tenant::grants::Grants;
 use jiff::Timestamp;
@@ -243,8 +243,8 @@ impl<'a> TopicSnapshot<'a, '_> {
     /// Whether the topic matches its resource, apart from replicas that are still being moved.
     pub fn is_applied(&self, name: &str, owner: &Topic) -> bool {
         let (steps, outcome) = self.evaluate(name, owner);
-        let is_ready = matches!(outcome.state, State::Ready | State::ReadyProgressing);
-        steps.is_empty() && (is_ready || outcome.reason == UNKNOWN_READER)
+        steps.is_empty()
+            && matches!(outcome.state, State::Ready | State::ReadyProgressing | State::ReadyWithWarning)
     }
 
     /// Whether the next status of `due` completes the adoption of an existing topic.

@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     cluster::plan::reassignment::world::FakeCluster,
     fixtures::{secured_cluster, tenant, topic},
-    topic::{plan::group_by_topic, status::digest::StatusDigest},
+    topic::{plan::group_by_topic, status::digest::StatusDigest, tenancy::UNKNOWN_READER},
 };
 use ottla_quorum::image::ConfigResource;
 use serde_json::json;

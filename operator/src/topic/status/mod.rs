@@ -11,7 +11,7 @@ use crate::{
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use kube::runtime::events::EventType;
-use ottla_api::{KafkaTopic, conditions::State};
+use ottla_api::KafkaTopic;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -121,7 +121,7 @@ async fn write<'a>(
 
 async fn publish(namespace: &str, update: &StatusUpdate<'_>, context: &Context) {
     let type_ = match update.outcome.state {
-        State::Degraded | State::ReadyDegraded => EventType::Warning,
+        state if state.is_degraded() => EventType::Warning,
         _ => EventType::Normal,
     };
     let object = update.topic.reference(namespace);

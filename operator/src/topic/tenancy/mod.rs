@@ -151,7 +151,7 @@ pub fn unknown_reader(topic: &Topic, grants: &Grants) -> Option<Outcome> {
         "spec.readers: no KafkaTenant {reader} is in effect on this cluster, so that entry grants nothing; \
          correct or remove it"
     );
-    Some(Outcome::degraded(UNKNOWN_READER, message, true))
+    Some(Outcome::warning(UNKNOWN_READER, message))
 }
 
 /// Whether the spec is certain to be rejected. It then must not count toward the tenant's limits.

@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
 use ottla_api::{
     cluster::Mode,
-    conditions::{self, ConditionType, Outcome, State},
+    conditions::{self, ConditionType, Outcome},
     names,
 };
 use ottla_quorum::{MetadataImage, image::PartitionImage};
@@ -96,7 +96,7 @@ fn combine(
     outcome: &Outcome,
     mut persistent_outages: BTreeMap<&'static str, &str>,
 ) -> Option<(&'static str, String)> {
-    let (reason, first) = if matches!(outcome.state, State::Degraded | State::ReadyDegraded) {
+    let (reason, first) = if outcome.state.is_degraded() {
         persistent_outages.remove(outcome.reason);
         (outcome.reason, outcome.message.as_str())
     } else {

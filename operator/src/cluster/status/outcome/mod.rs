@@ -65,7 +65,9 @@ pub fn outcome(inputs: &StatusInputs<'_>) -> Outcome {
 fn with_refusal(outcome: Outcome, (reason, refusal): (&'static str, String)) -> Outcome {
     let also = conditions::REASON_SEPARATOR;
     match outcome.state {
-        State::Ready | State::ReadyProgressing => Outcome::degraded(reason, refusal, true),
+        State::Ready | State::ReadyProgressing | State::ReadyWithWarning => {
+            Outcome::degraded(reason, refusal, true)
+        }
         State::Progressing | State::Stopped => Outcome::degraded(
             reason,
             format!("{refusal}{also}{}: {}", outcome.reason, outcome.message),

@@ -253,7 +253,7 @@ pub(super) const REASONS: &[Reason] = &[
          [let it proceed](restarts.md).",
     ),
     // `ListenersReady` is `False`: a listener keeps its previous type, `allowFrom` and source ranges until
-    // all nodes have loaded its TLS and authentication.
+    // all nodes enforce its TLS and authentication.
     Reason::new(
         "ListenerAwaitsSecurity",
         "If this lasts, the condition `ConfigurationApplied` names the node and the cause.",

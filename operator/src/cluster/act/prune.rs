@@ -14,12 +14,14 @@ use crate::{
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Service};
 use kube::{Resource, ResourceExt};
 use ottla_api::names::{self, pool_and_id};
+use serde_json::json;
 
-/// Deletes the node ports and load balancers of listeners that are no longer external. This comes before all
-/// other writes, because those can fail, or take the security off such a listener.
+/// Deletes the node ports and load balancers of listeners that are no longer external, and updates the source
+/// ranges of leaving brokers. This comes before all other writes, because those can fail, or take the
+/// security off such a listener.
 ///
 /// # Errors
-/// The first deletion that fails.
+/// The first write that fails.
 pub async fn close_listeners(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -36,7 +38,13 @@ pub async fn close_listeners(
     };
 
     let closed: Vec<_> = observed.services.iter().filter(is_closed).cloned().collect();
-    context.writer.prune(&cluster.namespace, &cluster.owner.uid, &closed, rendered_names).await
+    context.writer.prune(&cluster.namespace, &cluster.owner.uid, &closed, rendered_names).await?;
+
+    for (name, ranges) in build::service::outdated_source_ranges(cluster, observed) {
+        let patch = json!({"spec": {"loadBalancerSourceRanges": ranges}});
+        context.writer.patch_if_exists::<Service>(&cluster.namespace, &name, &patch).await?;
+    }
+    Ok(())
 }
 
 /// StatefulSets are not pruned. Only the scale-down plan removes a node, never its mere absence from the

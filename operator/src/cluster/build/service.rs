@@ -17,6 +17,7 @@ use k8s_openapi::{
     api::core::v1::{Service, ServicePort, ServiceSpec},
     apimachinery::pkg::{apis::meta::v1::ObjectMeta, util::intstr::IntOrString},
 };
+use kube::ResourceExt;
 use ottla_api::{
     cluster::{Advertised, Listener, ListenerType},
     ids::NodeId,
@@ -58,6 +59,29 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
 pub fn belongs_to(service: &Service, listener: &Listener) -> bool {
     let mut ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
     ports.any(|port| port.name.as_ref() == Some(&listener.name))
+}
+
+/// The load balancers of brokers that are being removed, by name, with the source ranges that they lack.
+/// [`build`] no longer renders them, but a removal can take long.
+pub fn outdated_source_ranges(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+) -> Vec<(String, Option<Vec<String>>)> {
+    let mut outdated = Vec::new();
+    for listener in cluster.listeners.iter().filter(|listener| listener.type_ == ListenerType::Loadbalancer) {
+        let ranges = source_ranges(listener);
+        for service in observed.services.iter().filter(|service| belongs_to(service, listener)) {
+            let is_leaving = names::pool_and_id(service)
+                .is_some_and(|(_, id)| cluster.brokers().all(|broker| broker.id != id));
+            let is_outdated = service.spec.as_ref().is_some_and(|spec| {
+                spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_source_ranges != ranges
+            });
+            if is_leaving && is_outdated {
+                outdated.push((service.name_any(), ranges.clone()));
+            }
+        }
+    }
+    outdated
 }
 
 /// Warns about listener fields that do not reach the load balancers of an adopted cluster.
@@ -193,14 +217,17 @@ fn listener_service(
         spec.external_traffic_policy =
             listener.external_traffic_policy.map(|policy| policy.as_str().to_owned());
         spec.load_balancer_class.clone_from(&listener.load_balancer_class);
-        let ranges =
-            listener.load_balancer_source_ranges.iter().map(|range| ottla_api::network::masked(range));
-        spec.load_balancer_source_ranges = Some(Vec::from_iter(ranges)).filter(|ranges| !ranges.is_empty());
+        spec.load_balancer_source_ranges = source_ranges(listener);
         spec.ip_family_policy = listener.ip_family_policy.map(|policy| policy.as_str().to_owned());
         let families: Vec<_> = listener.ip_families.iter().map(|family| family.as_str().to_owned()).collect();
         spec.ip_families = Some(families).filter(|families| !families.is_empty());
     }
     service
+}
+
+fn source_ranges(listener: &Listener) -> Option<Vec<String>> {
+    let ranges = listener.load_balancer_source_ranges.iter().map(|range| ottla_api::network::masked(range));
+    Some(Vec::from_iter(ranges)).filter(|ranges| !ranges.is_empty())
 }
 
 fn service_type(listener: &Listener) -> &'static str {

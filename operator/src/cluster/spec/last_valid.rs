@@ -48,7 +48,7 @@ pub fn listeners(saved_data: &Data, spec: KafkaClusterSpec) -> Vec<RecordedListe
     let mut all: Vec<RecordedListener> = old.unwrap_or_default();
     for listener in spec.listeners {
         if all.iter().all(|recorded| recorded.listener.name != listener.name) {
-            all.push(RecordedListener { listener, is_closed: false });
+            all.push(RecordedListener { listener, is_closed: false, is_held: false });
         }
     }
     all

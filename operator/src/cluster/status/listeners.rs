@@ -92,7 +92,7 @@ fn incomplete_change(inputs: &StatusInputs<'_>) -> Option<(&'static str, String)
     let changes = &inputs.cluster.listener_changes;
     if let Some(name) = changes.held.first() {
         let message = format!(
-            "listener {name} is exposed as before until all nodes have loaded its TLS and authentication"
+            "listener {name} is exposed as before until all nodes enforce its TLS and authentication"
         );
         return Some(("ListenerAwaitsSecurity", message));
     }

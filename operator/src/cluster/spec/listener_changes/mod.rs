@@ -4,6 +4,8 @@
 //! only when it reloads its Secret. So an old listener stays exposed while a broker has it, and a listener is
 //! exposed more widely only once the brokers protect it.
 
+mod hold;
+
 use super::{Node, ValidatedCluster, protections};
 use crate::{
     cluster::observe::{
@@ -15,7 +17,7 @@ use crate::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use ottla_api::{
     KafkaCluster,
-    cluster::{EnforcementMode, Listener, ListenerType},
+    cluster::{EnforcementMode, Listener},
     ids::NodeId,
     names,
 };
@@ -64,6 +66,9 @@ pub struct RecordedListener {
     /// Whether it is [`OldState::Closed`].
     #[serde(rename = "closed")]
     pub is_closed: bool,
+    /// Whether it is one of [`ListenerChanges::held`].
+    #[serde(rename = "held")]
+    pub is_held: bool,
 }
 
 /// Finds the incomplete changes of `cluster`, and gives the held listeners their previous exposure.
@@ -85,8 +90,8 @@ pub fn resolve(
             continue;
         };
         let is_bound = !changes.bindings(listener).is_empty();
-        if is_bound && widens(before, listener) && !is_protected(listener, resource) {
-            *listener = with_previous_exposure(listener, before);
+        if is_bound && hold::must_wait(before, listener, resource) {
+            *listener = hold::with_previous_exposure(listener, before);
             changes.held.insert(listener.name.clone());
         }
     }
@@ -112,55 +117,6 @@ fn restore_port_names(ports: &mut Ports, node: &Node, listeners: &[Listener]) {
             ports.insert(names::container_port(&listener.name), listener.port);
         }
     }
-}
-
-/// Whether clients can reach `listener` that could not reach it `before`.
-fn widens(before: &RecordedListener, listener: &Listener) -> bool {
-    let old = &before.listener;
-    let is_newly_external = listener.type_.is_external() && (before.is_closed || listener.type_ != old.type_);
-    let lifts_allow_from = listener.allow_from.is_empty() && !old.allow_from.is_empty();
-    let lifts_source_ranges = listener.type_ == ListenerType::Loadbalancer
-        && listener.load_balancer_source_ranges.is_empty()
-        && !old.load_balancer_source_ranges.is_empty();
-    is_newly_external || lifts_allow_from || lifts_source_ranges
-}
-
-/// Whether the status shows that all nodes have loaded the listener's TLS and authentication, if it has any.
-fn is_protected(listener: &Listener, resource: &KafkaCluster) -> bool {
-    let status = resource.status.as_ref();
-    let status = status.filter(|status| status.observed_generation >= resource.metadata.generation);
-    let security = status.and_then(|status| status.security.as_ref());
-    let security = security.filter(|security| security.pending_nodes.is_empty());
-    let is_loaded = |kind| {
-        let mode = security.and_then(|it| it.protections.get(&protections::name(&listener.name, kind)));
-        mode.is_some_and(|mode| *mode != EnforcementMode::Absent)
-    };
-
-    (!listener.tls() || is_loaded(MissingSecurity::Tls))
-        && (listener.authentication().is_none() || is_loaded(MissingSecurity::Authentication))
-}
-
-/// The port and security of `listener`, exposed as `before`. Its new restrictions apply at once.
-fn with_previous_exposure(listener: &Listener, before: &RecordedListener) -> Listener {
-    let mut held = before.listener.clone();
-    if before.is_closed {
-        held = Listener::new(listener.name.clone(), listener.port, ListenerType::Internal);
-    } else if held.type_.is_external() && !listener.type_.is_external() {
-        held = listener.clone();
-        held.allow_from.clone_from(&before.listener.allow_from);
-    }
-    held.port = listener.port;
-    held.set_security(listener.tls(), listener.authentication().cloned());
-    held.certificate_secret.clone_from(&listener.certificate_secret);
-    held.alternative_names.clone_from(&listener.alternative_names);
-
-    if !listener.allow_from.is_empty() {
-        held.allow_from.clone_from(&listener.allow_from);
-    }
-    if held.type_ == ListenerType::Loadbalancer && !listener.load_balancer_source_ranges.is_empty() {
-        held.load_balancer_source_ranges.clone_from(&listener.load_balancer_source_ranges);
-    }
-    held
 }
 
 /// Permissive mode admits anonymous clients too.
@@ -273,13 +229,14 @@ impl ValidatedCluster {
     pub fn listeners_to_record(&self) -> Vec<RecordedListener> {
         let changes = &self.listener_changes;
         let held = self.listeners.iter().filter(|listener| changes.held.contains(&listener.name));
-        let mut recorded: Vec<_> =
-            held.map(|listener| RecordedListener { listener: listener.clone(), is_closed: false }).collect();
+        let mut recorded: Vec<_> = held
+            .map(|listener| RecordedListener { listener: listener.clone(), is_closed: false, is_held: true })
+            .collect();
 
         for old in changes.old.iter().filter(|old| old.state != OldState::Moved) {
             if recorded.iter().all(|other| other.listener.name != old.listener.name) {
                 let is_closed = old.state == OldState::Closed;
-                recorded.push(RecordedListener { listener: old.listener.clone(), is_closed });
+                recorded.push(RecordedListener { listener: old.listener.clone(), is_closed, is_held: false });
             }
         }
         recorded

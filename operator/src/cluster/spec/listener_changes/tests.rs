@@ -8,6 +8,7 @@ use crate::{
     fixtures::{cluster, observed_running, validated},
 };
 use kube::ResourceExt;
+use ottla_api::cluster::ListenerType;
 use serde_json::{Value, json};
 
 fn plain(name: &str, port: i32) -> Value {
@@ -70,8 +71,12 @@ impl Edits {
     }
 
     fn report_security(&mut self, listener: &str, pending: &[i32]) -> ValidatedCluster {
+        self.report_mode(listener, "Enforced", pending)
+    }
+
+    fn report_mode(&mut self, listener: &str, mode: &str, pending: &[i32]) -> ValidatedCluster {
         let protections =
-            json!({format!("{listener}.tls"): "Enforced", format!("{listener}.authentication"): "Enforced"});
+            json!({format!("{listener}.tls"): mode, format!("{listener}.authentication"): mode});
         let status = json!({"observedGeneration": self.resource.metadata.generation,
             "security": {"protections": protections, "pendingNodes": pending}});
         self.resource.status = serde_json::from_value(status).unwrap();
@@ -288,4 +293,69 @@ fn a_listener_becomes_internal_at_once_even_if_its_allow_from_is_lifted() {
     assert_eq!(service(&cluster, "demo-main-0-a"), None);
     assert_eq!(policies(&cluster), json!({"demo-a-clients": [9094, restricted["allowFrom"]]}));
     assert_eq!(policies(&edits.report_security("a", &[])), json!({"demo-a-clients": [9094, null]}));
+}
+
+#[test]
+fn a_listener_in_permissive_mode_does_not_become_external() {
+    let mut edits = Edits::start(&[plain("a", 9092)]);
+    edits.edit(&[secured("a", 9092, "nodeport")]);
+    assert_eq!(edits.report_mode("a", "Trial", &[]).listeners[0].type_, ListenerType::Internal);
+
+    edits.resource.spec.security = serde_json::from_value(json!({"target": "open"})).unwrap();
+    assert_eq!(edits.reconcile().listeners[0].type_, ListenerType::Nodeport);
+}
+
+fn with_ranges(mut listener: Value, ranges: &[&str]) -> Value {
+    listener["type"] = json!("loadbalancer");
+    listener["loadBalancerSourceRanges"] = json!(ranges);
+    listener["allowFrom"] = ranges.iter().map(|range| json!({"ipBlock": {"cidr": range}})).collect();
+    listener
+}
+
+/// The source ranges of the first listener, which its `allowFrom` must have too.
+fn ranges(cluster: &ValidatedCluster) -> Vec<String> {
+    let listener = &cluster.listeners[0];
+    let peers = listener.allow_from.iter().map(|peer| peer.ip_block.clone().unwrap().cidr);
+    assert_eq!(Vec::from_iter(peers), listener.load_balancer_source_ranges);
+    listener.load_balancer_source_ranges.clone()
+}
+
+#[test]
+fn a_listener_that_gains_security_loses_sources_at_once_and_gets_new_ones_later() {
+    for (wanted, meanwhile) in [
+        (&["0.0.0.0/0"][..], &["10.0.0.0/8", "192.0.2.0/24"][..]),
+        (&["10.1.0.0/16", "198.51.100.0/24"], &["10.1.0.0/16"]),
+        (&["192.0.2.0/25"], &["192.0.2.0/25"]),
+    ] {
+        let mut edits =
+            Edits::start(&[with_ranges(open_node_port("a", 9094), &["10.0.0.0/8", "192.0.2.0/24"])]);
+        assert_eq!(ranges(&edits.edit(&[with_ranges(secured("a", 9094, ""), wanted)])), meanwhile);
+        assert_eq!(ranges(&edits.report_security("a", &[1])), meanwhile);
+        assert_eq!(ranges(&edits.report_security("a", &[])), wanted);
+    }
+}
+
+#[test]
+fn the_sources_of_a_secured_listener_are_replaced_while_a_node_is_down() {
+    let mut edits = Edits::start(&[with_ranges(secured("a", 9094, ""), &["10.0.0.0/8"])]);
+    edits.report_security("a", &[1]);
+    let cluster = edits.edit(&[with_ranges(secured("a", 9094, ""), &["192.0.2.0/24"])]);
+    assert_eq!(ranges(&cluster), ["192.0.2.0/24"]);
+}
+
+#[test]
+fn the_load_balancer_of_a_leaving_broker_gets_narrower_ranges() {
+    let wide = [with_ranges(secured("a", 9094, ""), &["10.0.0.0/8"])];
+    let mut edits = Edits::start(&wide);
+    edits.report_security("a", &[]);
+    edits.observed.services = build::service::build(&edits.edit(&wide), &edits.observed);
+
+    let mut cluster = edits.edit(&[with_ranges(secured("a", 9094, ""), &["10.1.0.0/16"])]);
+    assert_eq!(build::service::outdated_source_ranges(&cluster, &edits.observed), []);
+
+    cluster.nodes.pop();
+    assert_eq!(
+        build::service::outdated_source_ranges(&cluster, &edits.observed),
+        [("demo-main-2-a".to_owned(), Some(vec!["10.1.0.0/16".to_owned()]))]
+    );
 }

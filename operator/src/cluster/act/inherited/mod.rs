@@ -1,6 +1,7 @@
 //! Maintains the objects that clients still use after an adoption (in-place migration): the old Services, DNS
 //! names and CA Secret. It touches only objects that carry the cluster's name in [`names::ADOPTED_BY`].
 
+mod ports;
 mod services;
 
 use crate::{

@@ -4,19 +4,12 @@
 //! They get the cluster's labels, so that the operator watches them and Helm no longer manages them. They get
 //! no owner reference: like the PVCs, they must survive if the KafkaCluster is recreated.
 
-use super::{is_adopted_by, warn_if_rejected};
+use super::{is_adopted_by, ports, warn_if_rejected};
 use crate::{
-    cluster::{
-        build,
-        observe::InheritedServices,
-        spec::{ValidatedCluster, listener_changes::OldListener},
-    },
+    cluster::{build, observe::InheritedServices, spec::ValidatedCluster},
     write::{WriteError, Writer, failed},
 };
-use k8s_openapi::{
-    api::core::v1::{ConfigMap, Service},
-    apimachinery::pkg::util::intstr::IntOrString,
-};
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use kube::{
     Api, ResourceExt,
     api::{ListParams, ObjectMeta},
@@ -44,12 +37,20 @@ pub(super) async fn maintain(
 
     let mut warnings = Vec::new();
     let mut patches = Vec::new();
+    let mut closed = Vec::new();
     for (name, service) in &live {
         if is_adopted_by(service, cluster) {
             let mut copy = updated_copy(&cluster.name, service, copies.get(name));
-            follow_old_listeners(&mut copy, &cluster.listener_changes.old);
-            patches.extend(repair(service, &copy).map(|patch| (name, patch)));
-            copies.insert(name.clone(), copy);
+            match ports::follow_listeners(&mut copy, &cluster.listeners, &cluster.listener_changes.old) {
+                ports::Fate::Kept => {
+                    patches.extend(repair(service, &copy).map(|patch| (name, patch)));
+                    copies.insert(name.clone(), copy);
+                }
+                ports::Fate::Closed => {
+                    closed.push(service);
+                    copies.remove(name);
+                }
+            }
         } else if service.labels().get(names::CLUSTER) == Some(&cluster.name)
             && service.owner_references().is_empty()
         {
@@ -66,6 +67,11 @@ pub(super) async fn maintain(
 
     // Save the copies first, because patching replaces the old labels by which a Service is recognized.
     warnings.extend(warn_if_rejected(write_copies(cluster, observed, &copies, writer).await)?);
+    for service in closed {
+        let uid = service.uid().unwrap_or_default();
+        let result = writer.delete::<Service>(&cluster.namespace, &service.name_any(), uid).await;
+        warnings.extend(warn_if_rejected(result)?);
+    }
     for (name, patch) in patches {
         let result = writer.patch_if_exists::<Service>(&cluster.namespace, name, &patch).await;
         warnings.extend(warn_if_rejected(result)?);
@@ -177,17 +183,6 @@ fn updated_copy(cluster: &str, live: &Service, previous: Option<&Service>) -> Se
     Service { metadata, spec: Some(spec), status: None }
 }
 
-/// Points each port whose listener gives up its number to that listener's name, so that the Service never
-/// leads to the next listener with that number.
-fn follow_old_listeners(service: &mut Service, old_listeners: &[OldListener]) {
-    for port in service.spec.iter_mut().flat_map(|spec| spec.ports.iter_mut().flatten()) {
-        let target = port.target_port.clone().unwrap_or(IntOrString::Int(port.port));
-        if let Some(old) = old_listeners.iter().find(|old| IntOrString::Int(old.listener.port) == target) {
-            port.target_port = Some(IntOrString::String(names::container_port(&old.listener.name)));
-        }
-    }
-}
-
 /// The merge patch that gives `live` the labels, the selector and the ports of its copy.
 fn repair(live: &Service, copy: &Service) -> Option<Value> {
     let metadata = json!({"resourceVersion": live.resource_version(), "labels": copy.labels()});
@@ -210,22 +205,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_follows_its_listener_to_another_port() {
-        let ports = json!([{"port": 9092, "targetPort": 9092}, {"port": 9094, "targetPort": 9094}]);
-        let live: Service =
-            serde_json::from_value(json!({"metadata": {}, "spec": {"ports": ports}})).unwrap();
-        let old = OldListener {
-            listener: crate::fixtures::cluster(|_| {}).spec.listeners.remove(1),
-            state: crate::cluster::spec::listener_changes::OldState::Moved,
-            brokers: [ottla_api::ids::NodeId(0)].into(),
+    fn changed_ports_are_patched() {
+        let with_target = |target: Value| -> Service {
+            let ports = json!([{"port": 9094, "targetPort": target}]);
+            serde_json::from_value(json!({"metadata": {}, "spec": {"ports": ports}})).unwrap()
         };
+        let live = with_target(json!(9094));
 
-        let mut copy = live.clone();
-        assert_eq!(repair(&live, &copy), None);
-        follow_old_listeners(&mut copy, &[old]);
+        assert_eq!(repair(&live, &live), None);
         assert_eq!(
-            repair(&live, &copy).unwrap()["spec"]["ports"],
-            json!([{"port": 9092, "targetPort": 9092}, {"port": 9094, "targetPort": "external"}])
+            repair(&live, &with_target(json!("external"))).unwrap()["spec"]["ports"],
+            json!([{"port": 9094, "targetPort": "external"}])
         );
     }
 

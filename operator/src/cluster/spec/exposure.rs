@@ -1,31 +1,39 @@
-//! A listener that newly gets an external type must state `tls` and `authentication`, so that the shortest
-//! manifest opens nothing. The CRD cannot check that, because it must admit the manifests of existing
-//! listeners.
+//! An external listener must state `tls` and `authentication`, so that the shortest manifest opens nothing.
+//! It may omit a field only if it already exists without that protection. The CRD cannot check that.
 //!
 //! The status names the existing listeners. The PVCs do too, because they outlive the `KafkaCluster`.
 
-use super::{Invalid, Node, ValidatedCluster};
+use super::{Invalid, Node, ValidatedCluster, protections};
 use crate::cluster::observe::{Observed, find_by_name};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use ottla_api::{KafkaCluster, cluster::Listener, names};
-use std::collections::BTreeSet;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{EnforcementMode, Listener},
+    names,
+};
+use ottla_client::admin::MissingSecurity;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Tells a PVC of a cluster without external listeners from one of a release that did not record them.
 const NO_LISTENERS: &str = "none";
+/// The fields that protect a listener.
+const FIELDS: [(&str, MissingSecurity); 2] =
+    [("tls", MissingSecurity::Tls), ("authentication", MissingSecurity::Authentication)];
 
 /// Checks the spec of `resource`, which `cluster` is validated from.
 ///
 /// # Errors
-/// The first new external listener that omits one of the fields.
+/// The first external listener that would be opened by an omitted field.
 pub fn require_stated_security(
     resource: &KafkaCluster,
     cluster: &ValidatedCluster,
     observed: &Observed,
 ) -> Result<(), Invalid> {
     for listener in resource.spec.listeners.iter().filter(|listener| listener.type_.is_external()) {
-        let omitted = listener.omitted_security_fields();
-        if !omitted.is_empty() && !exists(listener, resource, cluster, observed) {
+        let mut omitted = listener.omitted_security_fields();
+        omitted.retain(|field| !exists_without(field, listener, resource, cluster, observed));
+        if !omitted.is_empty() {
             return Err(rejection(listener, &omitted));
         }
     }
@@ -39,31 +47,41 @@ pub fn pvc_annotation(cluster: &ValidatedCluster, observed: &Observed) -> Option
     }
 
     let external = cluster.listeners.iter().filter(|listener| listener.type_.is_external());
-    let mut entries: BTreeSet<String> = external.map(entry).collect();
+    let mut entries: BTreeSet<String> =
+        external.map(|listener| entry(listener, &cluster.enforcement_modes)).collect();
     // A removed listener exists until its last pod has restarted, so that a revert works.
     if cluster.nodes.iter().any(|node| awaits_restart(node, observed)) {
-        entries.extend(recorded_entries(&pvcs(cluster, observed)).into_iter().map(str::to_owned));
+        for recorded in recorded_entries(&pvcs(cluster, observed)) {
+            if entries.iter().all(|entry| key_of(entry) != key_of(recorded)) {
+                entries.insert(recorded.to_owned());
+            }
+        }
     }
 
     Some(if entries.is_empty() { NO_LISTENERS.to_owned() } else { Vec::from_iter(entries).join(",") })
 }
 
-/// Whether the cluster already has a listener of this name and type.
-fn exists(
+/// Whether the cluster already has a listener of this name and type, on which `field` is not enforced.
+fn exists_without(
+    field: &str,
     listener: &Listener,
     resource: &KafkaCluster,
     cluster: &ValidatedCluster,
     observed: &Observed,
 ) -> bool {
     let pvcs = pvcs(cluster, observed);
-    if recorded_entries(&pvcs).contains(entry(listener).as_str()) {
+    let lacks_field = |entry: &str| key_of(entry) == key(listener) && entry.split('+').all(|it| it != field);
+    if recorded_entries(&pvcs).into_iter().any(lacks_field) {
         return true;
     }
 
     if let Some(status) = resource.status.as_ref().filter(|status| !status.listeners.is_empty()) {
-        let current = status.listeners.iter().map(|current| (&current.name, current.type_));
-        let old = status.old_listeners.iter().map(|old| (&old.name, old.type_));
-        return current.chain(old).any(|reported| reported == (&listener.name, listener.type_));
+        let wanted = (&listener.name, listener.type_);
+        if status.listeners.iter().any(|current| (&current.name, current.type_) == wanted) {
+            return lacks_field(&entry(listener, &protections::previous_modes(resource)));
+        }
+        let mut old = status.old_listeners.iter().filter(|old| (&old.name, old.type_) == wanted);
+        return old.any(|old| if field == "tls" { !old.tls } else { old.authentication.is_none() });
     }
 
     // Nothing records the listeners during an adoption, but the source's keep their advertised addresses.
@@ -75,8 +93,23 @@ fn exists(
     !pvcs.is_empty() && pvcs.iter().all(|pvc| !pvc.annotations().contains_key(names::EXTERNAL_LISTENERS))
 }
 
-fn entry(listener: &Listener) -> String {
+/// The listener's key and its enforced fields, such as `edge=nodeport+tls`.
+fn entry(listener: &Listener, modes: &BTreeMap<String, EnforcementMode>) -> String {
+    let mut entry = key(listener);
+    for (field, kind) in FIELDS {
+        if modes.get(&protections::name(&listener.name, kind)) == Some(&EnforcementMode::Enforced) {
+            entry.extend(["+", field]);
+        }
+    }
+    entry
+}
+
+fn key(listener: &Listener) -> String {
     format!("{}={}", listener.name, listener.type_.as_str())
+}
+
+fn key_of(entry: &str) -> &str {
+    entry.split_once('+').map_or(entry, |(key, _)| key)
 }
 
 fn recorded_entries<'a>(pvcs: &[&'a PersistentVolumeClaim]) -> BTreeSet<&'a str> {
@@ -212,6 +245,33 @@ mod tests {
 
         assert!(problem(&open, &retained(&internal_only())).is_some());
         assert!(problem(&with_listener(&shortest("other", "nodeport")), &retained(&open)).is_some());
+    }
+
+    #[test]
+    fn omitting_a_field_does_not_open_a_secured_listener() {
+        let open = with_listener(&shortest("external", "nodeport"));
+        let mut listener = shortest("external", "nodeport");
+        listener["authentication"] = json!({"type": "scram-sha-512"});
+        let secured = with_listener(&listener);
+        assert_eq!(problem(&secured, &retained(&secured)), None, "it never had TLS");
+        assert!(problem(&open, &retained(&secured)).unwrap().contains("must state authentication: set"));
+
+        let problem_with_status = |status: Value| {
+            let resource = KafkaCluster { status: serde_json::from_value(status).unwrap(), ..open.clone() };
+            problem(&resource, &of_earlier_release(&secured))
+        };
+        let running = |mode: &str| {
+            json!({"listeners": [{"name": "external", "type": "nodeport"}],
+                "security": {"protections": {"external.authentication": mode}}})
+        };
+        assert!(problem_with_status(running("Enforced")).is_some());
+        assert_eq!(problem_with_status(running("Trial")), None, "permissive mode is being rolled back");
+
+        let removed =
+            json!({"name": "external", "type": "nodeport", "port": 9094, "brokers": [0], "tls": true});
+        let status =
+            json!({"listeners": [{"name": "internal", "type": "internal"}], "oldListeners": [removed]});
+        assert!(problem_with_status(status).unwrap().contains("must state tls: set"));
     }
 
     #[test]

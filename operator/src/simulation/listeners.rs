@@ -214,6 +214,21 @@ fn old_listeners_work_while_their_restart_awaits_approval() {
 }
 
 #[test]
+fn a_removed_listener_that_returns_without_security_is_reloaded_at_once() {
+    run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
+        edit(driver, &[Step::EditListeners(Layout::Both), Step::Settle, Step::ToggleApproval])?;
+        edit(driver, &[Step::EditListeners(Layout::None), Step::Wait { seconds: 120 }])?;
+        edit(driver, &[Step::EditListeners(Layout::Inside)])?;
+
+        // Without a trigger, the kubelet takes a minute to refresh a Secret.
+        driver.harness.run_until(15, |world| {
+            let node = world.sandboxes.values().find_map(|sandbox| world.node(sandbox)).unwrap();
+            ensure(!node.enforces("outside.tls"), "the broker still requires TLS")
+        })
+    });
+}
+
+#[test]
 fn a_listener_gets_no_node_port_while_its_security_cannot_be_written() {
     run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
         edit(driver, &[Step::EditListeners(Layout::Both), Step::Settle])?;

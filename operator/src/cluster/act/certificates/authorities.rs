@@ -104,12 +104,16 @@ impl RenewalInputs<'_> {
         let stored = self.existing_secret(secret).and_then(CertificateAuthority::read);
         let before = stored.clone().map(|ca| self.handle_replaced_secret(role, ca, renewal));
         let provided = self.user_provided_ca(role, before.as_ref(), other, renewal)?;
+        let awaits_removal = !role.is_clients_ca && self.has_leaving_nodes();
         let desired = DesiredCa {
             spec,
             user_provided: provided,
             is_clients_ca: role.is_clients_ca,
-            nodes_up_to_date: self.nodes_up_to_date && (role.is_clients_ca || !self.has_leaving_nodes()),
+            nodes_up_to_date: self.nodes_up_to_date && !awaits_removal,
         };
+        if awaits_removal && self.awaits_nodes(before.as_ref(), &desired) {
+            renewal.warnings.insert(super::PREVIOUS_CA_ADMITS_NODES.to_owned());
+        }
 
         let step = authority::next_ca_step(before.as_ref(), &desired, self.now);
         if let CaStep::Generate(why) = step
@@ -154,6 +158,13 @@ impl RenewalInputs<'_> {
             trusts_former: !updated_ca.previous_cas.is_empty(),
         });
         Ok(updated_ca)
+    }
+
+    /// Whether a step is due for which the nodes are not ready.
+    fn awaits_nodes(&self, ca: Option<&CertificateAuthority>, desired: &DesiredCa) -> bool {
+        let with_ready_nodes = DesiredCa { nodes_up_to_date: true, ..desired.clone() };
+        authority::next_ca_step(ca, desired, self.now)
+            != authority::next_ca_step(ca, &with_ready_nodes, self.now)
     }
 
     /// Nodes that have left the spec run until their partitions have moved, and get no new certificates. A

@@ -254,7 +254,11 @@ fn needs_node_reports(
             || status.protections.values().any(|mode| *mode != EnforcementMode::Absent)
     });
     let is_rotating = renewal.ca_statuses.iter().any(|ca| ca.next_signs_at.is_some() || ca.trusts_former);
-    cluster.is_secured() || was_secured || is_rotating || !renewal.notices.is_empty()
+    cluster.is_secured()
+        || was_secured
+        || renewal.changes_protocol
+        || is_rotating
+        || !renewal.notices.is_empty()
 }
 
 /// The names of the user-provided Secrets that the spec references.

@@ -106,6 +106,7 @@ impl RenewalInputs<'_> {
             }
         }
 
+        renewal.changes_protocol |= file.changes_protocol_of(&before);
         file
     }
 

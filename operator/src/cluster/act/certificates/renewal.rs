@@ -72,6 +72,8 @@ pub struct Renewal {
     pub ca_statuses: Vec<CaStatus>,
     /// A previous cluster CA still admits nodes after a requested rotation.
     pub is_retiring_ca: bool,
+    /// A node's listener gets another security protocol.
+    pub changes_protocol: bool,
 }
 
 impl Renewal {

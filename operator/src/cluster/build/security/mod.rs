@@ -80,6 +80,16 @@ impl SecurityFile {
         pairs.filter_map(|pair| Some(pair.split_once(':')?.0.to_lowercase()))
     }
 
+    /// Whether a listener of `before` has another security protocol in this file.
+    pub fn changes_protocol_of(&self, before: &Self) -> bool {
+        let old = before.protocols();
+        self.protocols().iter().any(|(name, protocol)| old.get(name).is_some_and(|old| old != protocol))
+    }
+
+    fn protocols(&self) -> BTreeMap<&str, &str> {
+        self.value(PROTOCOLS).unwrap_or_default().split(',').filter_map(|pair| pair.split_once(':')).collect()
+    }
+
     /// Sets a listener-scoped property.
     pub fn set_for_listener(&mut self, listener: &str, key: &str, value: &str) {
         self.set(&listener_key(listener, key), value);

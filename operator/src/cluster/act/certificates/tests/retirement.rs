@@ -139,6 +139,7 @@ fn the_cluster_ca_waits_for_a_node_that_is_being_removed() {
         let before = fixture.cluster_ca();
         fixture.reconcile_after_reload();
         assert_eq!(fixture.cluster_ca(), before);
+        assert!(fixture.reconcile().warnings.iter().any(|warning| warning.contains("being removed")));
 
         fixture.observed = running(2);
         fixture.reconcile_after_reload();

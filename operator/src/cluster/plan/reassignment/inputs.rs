@@ -12,7 +12,7 @@ use crate::{
 };
 use kube::ResourceExt;
 use ottla_api::{names, reassignment::Rebalance};
-use ottla_quorum::MetadataImage;
+use ottla_quorum::{MetadataImage, min_isr};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -133,11 +133,20 @@ impl<'a> ReassignmentInputs<'a> {
 
             if current > remaining && remaining >= *initial {
                 factors.insert(name.clone(), remaining);
-            } else if default > *initial && default >= current {
+            } else if default > *initial && default >= current && self.has_min_isr_within(name, current) {
                 factors.insert(name.clone(), default);
             }
         }
         factors
+    }
+
+    /// A higher minimum is capped at the replication factor. It would take effect as soon as replicas are
+    /// added, and reject writes until they have caught up.
+    fn has_min_isr_within(&self, topic: &str, replicas: usize) -> bool {
+        let own =
+            self.image.configs.topic(topic).get(min_isr::KEY).and_then(|value| value.trim().parse().ok());
+        let minimum: i32 = own.or_else(|| min_isr::cluster_wide(self.image)).unwrap_or(1);
+        usize::try_from(minimum).unwrap_or_default() <= replicas
     }
 
     /// An increase beyond the number of desired brokers would never finish, and would block scaling and
@@ -287,6 +296,19 @@ mod tests {
 
         let mut fixture = FakeCluster { default_factor: None, ..scaled_up() };
         assert_eq!(replica_counts(&mut fixture, ["created"]), [1]);
+    }
+
+    #[test]
+    fn no_topic_follows_if_its_minimum_isr_would_stop_writes_during_the_copy() {
+        use ottla_quorum::image::ConfigResource;
+        for resource in [ConfigResource::topic("created".into()), ConfigResource::default_broker()] {
+            let mut fixture = scaled_up();
+            fixture.set_config(resource, min_isr::KEY, Some("2"));
+            assert_eq!(replica_counts(&mut fixture, ["created"]), [1]);
+
+            fixture.set_config(ConfigResource::topic("created".into()), min_isr::KEY, Some("1"));
+            assert_eq!(replica_counts(&mut fixture, ["created"]), [3]);
+        }
     }
 
     #[test]

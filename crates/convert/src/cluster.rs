@@ -18,6 +18,7 @@ pub const ZOOKEEPER_MESSAGE: &str = "ZooKeeper is replaced by KRaft controllers.
 pub const METRICS_MESSAGE: &str = "Prometheus metrics, including consumer lag, are built in, and there is no \
     JMX. See docs/operations/monitoring.md";
 pub const RELEASE_MESSAGE: &str = "nodes run the operator's Ottla release";
+const MIN_ISR: &str = "min.insync.replicas";
 const RESERVED_PORTS: [i32; 4] = [CONTROLLER_PORT, REPLICATION_PORT, HTTP_PORT, ADMIN_PORT];
 pub const MAX_LISTENERS: usize = 8;
 pub const MAX_POOLS: usize = 16;
@@ -215,6 +216,7 @@ impl Cluster {
 
         self.listeners.iter_mut().for_each(|listener| listener.propagate_internal_annotations(source));
         self.separate_ephemeral_storage(source);
+        self.keep_min_isr_for_two_replicas(config);
         self.report_replication_defaults(config);
         validate_broker_config(config, &self.config);
 
@@ -247,6 +249,32 @@ impl Cluster {
         }
     }
 
+    /// Whether the operator would require two in-sync replicas, where the source required one.
+    fn raises_min_isr(&self) -> bool {
+        self.brokers().len() > 2 && !self.config.contains_key(MIN_ISR)
+    }
+
+    /// Partitions with two replicas would otherwise reject writes during every restart.
+    fn keep_min_isr_for_two_replicas(&mut self, source: &Field<'_>) {
+        let has_two = |key: &&str| self.config.get(*key).is_some_and(|factor| *factor == 2);
+        let key =
+            ["default.replication.factor", "offsets.topic.replication.factor"].into_iter().find(has_two);
+        if let Some(key) = key.filter(|_| self.raises_min_isr()) {
+            self.config.insert(MIN_ISR.to_owned(), 1.into());
+            source.report_changed(&min_isr_kept(key));
+        }
+    }
+
+    /// Does the same for the spec of a KafkaTopic. `replicas` is the field that it was converted from.
+    pub fn keep_topic_min_isr(&self, replicas: &Field<'_>, spec: &mut Value) {
+        let has_two = spec.get("replicas").is_some_and(|count| *count == 2);
+        let is_set = spec.get("config").is_some_and(|config| config.get(MIN_ISR).is_some());
+        if has_two && self.raises_min_isr() && !is_set {
+            put(spec, "config", json!({MIN_ISR: 1}));
+            replicas.report_changed(&min_isr_kept("the topic's replication factor"));
+        }
+    }
+
     /// Strimzi and Bitnami use Kafka's replication defaults. Ottla's operator derives them from the number of
     /// brokers.
     fn report_replication_defaults(&self, source: &Field<'_>) {
@@ -257,7 +285,7 @@ impl Cluster {
                  space"
             ));
         }
-        if brokers > 2 && !self.config.contains_key("min.insync.replicas") {
+        if self.raises_min_isr() {
             source.report_changed(
                 "min.insync.replicas defaults to 2 instead of 1, so a topic with 2 replicas rejects acks=all \
                  writes while a broker restarts: give it 3",
@@ -272,6 +300,13 @@ impl Cluster {
             }
         }
     }
+}
+
+fn min_isr_kept(factor: &str) -> String {
+    format!(
+        "added {MIN_ISR}: 1, the source's default, because {factor} is 2. For Ottla's safer 2, raise that to 3, \
+         and remove the added line"
+    )
 }
 
 /// `type: none` silences kubectl's warning, so the report has to name these listeners.

@@ -195,6 +195,7 @@ fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<
             .report_changed("topics get the cluster's default.replication.factor, instead of the chart's 1");
     }
     put(&mut spec, "config", config::topic(&source.at("config"), Some(cluster)));
+    cluster.keep_topic_min_isr(&replicas, &mut spec);
 
     let name = names::resource(&topic);
     put(&mut spec, "topicName", Some(topic).filter(|topic| *topic != name));

@@ -41,6 +41,9 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
     let limited = |count| cluster.map_or(count, |cluster| cluster.limit_replicas(&replicas, count));
     put(&mut spec, "replicas", replicas.number(1..=32767).map(limited));
     put(&mut spec, "config", config::topic(&source.at("config"), cluster));
+    if let Some(cluster) = cluster {
+        cluster.keep_topic_min_isr(&replicas, &mut spec);
+    }
 
     let managed = root.at("metadata.annotations").key("strimzi.io/managed");
     if managed.flag() == Some(false) {

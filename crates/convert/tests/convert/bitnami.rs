@@ -156,6 +156,21 @@ fn the_replication_of_1_that_a_chart_defaults_to_is_left_out() {
 }
 
 #[test]
+fn two_replicas_keep_the_minimum_isr_of_1() {
+    let topics = "[{name: a, replicationFactor: 2}, {name: b, replicationFactor: 3}]";
+    let values = format!("replicaCount: 3\nprovisioning: {{enabled: true, topics: {topics}}}");
+    let conversion = converted_with(&values, &chart(20));
+    check(&conversion, "/0/spec/config/min.insync.replicas", "null");
+    check(&conversion, "/1/spec/config", "{min.insync.replicas: 1}");
+    check(&conversion, "/2/spec/config", "null");
+
+    let conversion = converted_with(&format!("{values}\noffsetsTopicReplicationFactor: 2"), &chart(20));
+    check(&conversion, "/0/spec/config/min.insync.replicas", "1");
+    check(&conversion, "/1/spec/config", "null");
+    assert!(conversion.report().contains("offsets.topic.replication.factor is 2"));
+}
+
+#[test]
 fn ambiguous_authentication_default_requires_the_chart_version() {
     for values in [
         "replicaCount: 1",

@@ -426,9 +426,9 @@ spec:
                       minItems: 1
                       type: array
                       x-kubernetes-validations:
-                      - message: 'allowFrom[].ipBlock: a range must not have bits beyond its prefix length; instead of 10.1.2.3/16, write 10.1.0.0/16, or 10.1.2.3/32 for one address'
+                      - message: 'allowFrom[].ipBlock: a range must not have bits beyond its prefix length; instead of 10.1.2.3/16, write 10.1.0.0/16, or 10.1.2.3/32 for one address. A range in except must be smaller than cidr'
                         optionalOldSelf: true
-                        rule: self.all(p, !has(p.ipBlock) || ((!isCIDR(p.ipBlock.cidr) || cidr(p.ipBlock.cidr) in [cidr(p.ipBlock.cidr).masked()]) && (!has(p.ipBlock.except) || p.ipBlock.except.all(e, (!isCIDR(e) || cidr(e) in [cidr(e).masked()]))))) || (oldSelf.hasValue() && self == oldSelf.value())
+                        rule: self.all(p, !has(p.ipBlock) || ((!isCIDR(p.ipBlock.cidr) || cidr(p.ipBlock.cidr) in [cidr(p.ipBlock.cidr).masked()]) && (!has(p.ipBlock.except) || p.ipBlock.except.all(e, e != p.ipBlock.cidr && (!isCIDR(e) || cidr(e) in [cidr(e).masked()]))))) || (oldSelf.hasValue() && self == oldSelf.value())
                     alternativeNames:
                       description: Additional subject alternative names (SANs) for the broker certificates, such as a DNS name of the bootstrap Service. Requires `tls`. Changes need no restart.
                       items: {maxLength: 253, pattern: "^(\\*\\.)?[0-9A-Za-z]([-0-9A-Za-z.:]*[0-9A-Za-z])?$", type: string}

@@ -159,13 +159,14 @@ fn items<'a>(parent: &'a mut Value, pointer: &str) -> std::slice::IterMut<'a, Va
 pub(crate) fn peers_rule() -> Rule {
     let is_valid = |range: &str| format!("(!isCIDR({range}) || {})", has_no_host_bits(range));
     let rule = format!(
-        "self.all(p, !has(p.ipBlock) || ({} && (!has(p.ipBlock.except) || p.ipBlock.except.all(e, {}))))",
+        "self.all(p, !has(p.ipBlock) || ({} && (!has(p.ipBlock.except) || p.ipBlock.except.all(e, \
+         e != p.ipBlock.cidr && {}))))",
         is_valid("p.ipBlock.cidr"),
         is_valid("e")
     );
     unless_unchanged(&rule).message(
         "allowFrom[].ipBlock: a range must not have bits beyond its prefix length; instead of 10.1.2.3/16, \
-         write 10.1.0.0/16, or 10.1.2.3/32 for one address",
+         write 10.1.0.0/16, or 10.1.2.3/32 for one address. A range in except must be smaller than cidr",
     )
 }
 

@@ -189,6 +189,13 @@ fn rejects_a_range_with_host_bits_unless_it_is_stored() {
 }
 
 #[test]
+fn rejects_an_exception_of_the_whole_range() {
+    let peers = json!([{"ipBlock": {"cidr": "10.0.0.0/8", "except": ["10.0.0.0/8"]}}]);
+    let cluster = cluster_json(|spec| spec["listeners"][0]["allowFrom"] = peers);
+    assert!(violations::<KafkaCluster>(&cluster, None).concat().contains("smaller than cidr"));
+}
+
+#[test]
 fn accepts_the_authorizer_class_of_the_first_release() {
     let cluster = cluster_json(|spec| spec["config"][AUTHORIZER_CLASS] = json!("org.example.Authorizer"));
     assert_eq!(violations::<KafkaCluster>(&cluster, None), Vec::<String>::new());

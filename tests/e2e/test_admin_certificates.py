@@ -34,7 +34,7 @@ def certified(begun):
 
 def secret(name):
     found = kube.get("secret", name)
-    return found and {key: base64.b64decode(value).decode() for key, value in found["data"].items()}
+    return found and {key: base64.b64decode(value).decode(errors="replace") for key, value in found["data"].items()}
 
 
 def look_again():

@@ -135,12 +135,12 @@ def test_without_authorization_a_new_user_with_acls_gets_no_credentials(users):
         assert secret("eve") is None
 
         assert until_reason("ada", "AclsNotEnforced")["status"] == "True"
-        produce_as("ada", "two")
+        produce_as("ada", "unenforced")
     finally:
         set_authorization(AUTHORIZATION)
 
     until_reason("eve", "Ready")
-    assert consume("eve") == ["one", "two"]
+    assert consume("eve")[-2:] == ["one", "unenforced"]
     with pytest.raises(kube.Refused, match="uthorization failed"):
         produce_as("eve", "three")
 

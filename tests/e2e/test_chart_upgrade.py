@@ -101,4 +101,8 @@ def test_crds_that_kubectl_has_applied_are_taken_over_and_upgraded(demo, chart, 
     kube.helm("install", "ottla", str(CHART), *IMAGES, "--take-ownership", "--force-conflicts", "--wait")
     kube.helm("upgrade", "ottla", str(older), *IMAGES, *kube.FORCE, "--wait")
     assert definition() == (False, False)
+
+    # The older CRD hides a field of the stored spec.
+    kube.helm("upgrade", "ottla", str(CHART), *IMAGES, *kube.FORCE, "--wait")
+    assert definition() == (True, True)
     assert running() == before

@@ -32,7 +32,7 @@ warnOfOpenListeners: true
 watchNamespaces: []
 
 # Create a ClusterRole, which lets the operator read Nodes, StorageClasses, PriorityClasses, Namespaces and some of Ottla's CRDs.
-# If you may not create ClusterRoles, set this to false and set `watchNamespaces`. docs/operations/network.md lists the features that need it.
+# If you may not create ClusterRoles, set this to false and set `watchNamespaces`. docs/operations/operator.md lists the features that need it.
 clusterRole: true
 
 # Let the operator create TLSRoutes, which listeners of type `gateway` need. Anyone who can edit a KafkaCluster can then claim host names

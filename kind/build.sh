@@ -13,6 +13,7 @@ cd "$here/.." && . tools/toolchains.sh
 . "$here/node-image.sh"
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/kind
 bin=$cache/bin
+[ "${OTTLA_KIND:-}" != build ] || bin=$cache/compiled # beside the prebuilt programs, because the tests use both
 images=$cache/images
 mkdir -p "$bin" "$images"
 export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath"

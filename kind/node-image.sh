@@ -111,7 +111,7 @@ build_node_image() {
   node_files
   load_images
   local old
-  for old in $(docker images --format '{{.Repository}}:{{.Tag}}' ottla.dev/kind/node); do
+  for old in $(docker images --format '{{.Repository}}:{{.Tag}}' "ottla.dev/kind/node:v$KUBERNETES-*"); do
     [ "$old" = "$(node_image)" ] || docker rmi "$old" >/dev/null 2>&1 || true
   done
 }

@@ -47,7 +47,7 @@ download_programs() {
   log "downloading Kubernetes $PREBUILT_KUBERNETES, kind and Helm from conda-forge"
   rm -rf "$prefix"
   quiet micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge \
-    kubernetes-{server,node,client}"=$PREBUILT_KUBERNETES" "kubernetes-kind=$KIND" "kubernetes-helm=$PREBUILT_HELM" || return
+    kubernetes-{server,node,client}"=$PREBUILT_KUBERNETES" "kubernetes-kind=$PREBUILT_KIND" "kubernetes-helm=$PREBUILT_HELM" || return
 
   for program in "${kubernetes_programs[@]}" kind helm; do
     install "$prefix/bin/$program" "$bin/" || return
@@ -55,9 +55,7 @@ download_programs() {
   rm -rf "$prefix"
 }
 
-has_programs() { # DIGEST
-  [ "$(cat "$bin/.from" 2>/dev/null)" = "$1" ] && [[ ${OTTLA_KIND:-} != build || $(kubernetes_version) = "$KUBERNETES" ]]
-}
+has_programs() { [ "$(cat "$bin/.from" 2>/dev/null)" = "$1" ]; } # DIGEST
 
 kubernetes_version() { cat "$bin/.version"; }
 

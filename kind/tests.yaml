@@ -1,7 +1,6 @@
 # The tests append this to cluster.yaml.
 kubeadmConfigPatches:
-  - | # left out by a kind that words its configuration in a later version
-    apiVersion: kubeadm.k8s.io/v1beta3
+  - |
     kind: ClusterConfiguration
     # Nobody misses what a power cut takes.
     etcd: {local: {extraArgs: {unsafe-no-fsync: "true"}}}

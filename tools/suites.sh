@@ -13,7 +13,7 @@ shards_of() {
     full-rust) echo rust-crates rust-broker rust-operator ;;
     full-blackbox) parts blackbox 2; echo blackbox-3-nodes ;;
     full-cluster) parts cluster 6; parts cluster-alone 4; echo cluster-no-elr ;;
-    full-e2e) parts e2e 6; parts e2e-alone 8 ;;
+    full-e2e) parts e2e 6; parts e2e-alone 8; echo e2e-newest ;;
     full-install) echo install-images install-arm64 install-other ;;
     full-readme) echo readme-up readme-run ;;
     *) echo "$1" ;;
@@ -40,6 +40,7 @@ run_shard() {
     cluster-alone-*) pytests -m alone ;;
     cluster*) pytests -m "not alone" -n "$workers" --dist worksteal ;;
     e2e-alone-*) on_kind -m alone ;;
+    e2e-newest) OTTLA_KIND=build on_kind -m "not alone" -n "$workers" --dist loadgroup --no-loadscope-reorder --tier fast ;;
     e2e*) on_kind -m "not alone" -n "$workers" --dist loadgroup --no-loadscope-reorder ;;
     install-images) pytests -k test_dockerfile ;;
     install-arm64) pytests -k "arm64 and not test_dockerfile" ;;

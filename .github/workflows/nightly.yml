@@ -67,7 +67,7 @@ jobs:
       - uses: ./.github/actions/make
         with:
           arguments: test-full SUITE=${{ matrix.shard }} BUILT=1
-          cache: ${{ startsWith(matrix.shard, 'e2e-alone') && 'upgrades' || startsWith(matrix.shard, 'e2e') && 'kind' || 'clients' }}
+          cache: ${{ startsWith(matrix.shard, 'e2e-alone') && 'upgrades' || matrix.shard == 'e2e-newest' && 'newest' || startsWith(matrix.shard, 'e2e') && 'kind' || 'clients' }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:

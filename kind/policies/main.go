@@ -79,7 +79,10 @@ func engine(ctx context.Context) (*networkpolicy.PolicyEngine, error) {
 	if err != nil {
 		return nil, err
 	}
-	who := podinfo.NewInformerProvider(pods, namespaces, nil, []podinfo.IPResolver{addresses})
+	who, err := podinfo.NewInformerProvider(pods, namespaces, nil, nil, []podinfo.IPResolver{addresses})
+	if err != nil {
+		return nil, err
+	}
 	rules := networkpolicy.NewStandardNetworkPolicy(node, namespaces, pods, policies)
 	factory.Start(ctx.Done())
 	factory.WaitForCacheSync(ctx.Done())

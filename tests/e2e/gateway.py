@@ -11,7 +11,7 @@ from pathlib import Path
 import kube
 from stores import installed
 
-MODULE = "sigs.k8s.io/gateway-api@v1.5.1"
+MODULE = "sigs.k8s.io/gateway-api@v1.7.1"
 TRAEFIK = "traefik=3.7.1"
 API = "gateway.networking.k8s.io/v1"
 ADDRESS, PORT = "127.0.0.1", 8443

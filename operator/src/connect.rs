@@ -194,7 +194,7 @@ impl KafkaView for ClusterView {
 
     fn has_restored_user(&self, username: &str, rules: &[AclRule]) -> bool {
         let users = ExistingUsers::new(&self.image);
-        users.restored_point_ms().is_some()
+        users.restored_access_ms().is_some()
             && acl::from_rules(rules).iter().all(|entry| users.has_acl(username, entry))
     }
 
@@ -205,6 +205,7 @@ impl KafkaView for ClusterView {
         Some(TopicFacts {
             id: topic.id.to_string(),
             partitions: topic.partitions.len(),
+            is_restored: crate::metadata::is_from_backup(topic),
             is_compacted: policy.is_some_and(|(_, policy)| policy.trim() == "compact"),
         })
     }

@@ -14,7 +14,8 @@ pub mod cluster;
 mod connect;
 pub mod context;
 pub mod crd;
-pub mod digest;
+pub mod definition;
+mod digest;
 mod fault_injection;
 #[cfg(test)]
 mod fixtures;

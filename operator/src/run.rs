@@ -6,6 +6,7 @@ use crate::{
     cluster::{controller, status::unwatched, volumes},
     connect,
     context::{Backoff, ClusterStates, Context, PodIds, SecretVersions, TenantState, report::Events},
+    definition,
     kafka::Pool,
     kube_nodes,
     lease::{KUBE_REQUEST_TIMEOUT, LeaderElector, Leadership},
@@ -262,7 +263,10 @@ async fn controllers(
         future::join3(users, tenants, future::OptionFuture::from(connect)),
         future::join_all(stores),
         future::join_all(secrets),
-        broker_stats::run(Arc::clone(context), stop.clone()),
+        future::join(
+            broker_stats::run(Arc::clone(context), stop.clone()),
+            definition::run(Arc::clone(context), stop.clone()),
+        ),
         future::join5(
             future::join_all(cluster_controllers),
             topics,

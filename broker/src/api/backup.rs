@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use ottla_backup::BackupError;
 use ottla_backup::protocol::{
-    AbortTransactionsRequest, BackupCall as _, BackupRequest, CommitOffsetsRequest,
-    CreateRestorePointRequest, DamagedTopicRestore, DownloadedReplicasRequest, EpochsRequest, MetadataChange,
-    PauseTransactionsRequest, ProbeRequest, ResumeTransactionsRequest, RetentionHoldChange, SampleScope,
-    SetBackupNameRequest, ShareOffsetsRequest, StatusRequest, StoreCheckRequest, TenantTopicRestore,
-    TopicRestore, failure,
+    AbortTransactionsRequest, BackupCall as _, BackupRequest, ClusterStopStep, CommitOffsetsRequest,
+    CreateRestorePointRequest, DefinitionUpdate, DownloadedReplicasRequest, EpochsRequest, GroupOutcome,
+    MetadataChange, PauseTransactionsRequest, PrepareGroupsRequest, ProbeRequest, ResumeTransactionsRequest,
+    RetentionHoldChange, SampleScope, SetBackupNameRequest, ShareOffsetsRequest, StatusRequest,
+    StoreCheckRequest, TopicRestore, failure,
 };
 use ottla_backup::restore::GroupOffset;
 use ottla_backup::upload::UploadRequest;
-use ottla_coordinators::group::shard::{CommitOffsets, CommitPartition};
+use ottla_coordinators::group::shard::CommitPartition;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_wire::{ErrorCode, Str};
@@ -83,22 +83,22 @@ async fn route(
             return Err(BackupError::Refused("this is not a controller listener".to_owned()));
         }
         BackupRequest::RestoreTopic(request) => {
-            TopicRestore::respond(&backup.restore_topic(request, false, None, &broker.access.config()).await)
+            TopicRestore::respond(&backup.restore_topic(request, broker.access.config()).await)
         }
         BackupRequest::Status(_) => StatusRequest::respond(&Ok(backup.status())),
         BackupRequest::Probe(_) => ProbeRequest::respond(&Ok(backup.probe())),
         BackupRequest::TakePoint(_) => {
             CreateRestorePointRequest::respond(&backup.create_restore_point().await)
         }
-        BackupRequest::RestoreDamagedTopic(request) => DamagedTopicRestore::respond(
-            &backup.restore_topic(request.0, true, None, &broker.access.config()).await,
-        ),
-        BackupRequest::RestoreTenantTopic(TenantTopicRestore { restore, allows_damaged, granted_at }) => {
-            TenantTopicRestore::respond(
-                &backup
-                    .restore_topic(restore, allows_damaged, Some(granted_at), &broker.access.config())
-                    .await,
-            )
+        BackupRequest::UpdateDefinition(update) => {
+            DefinitionUpdate::respond(&backup.update_definition(update).await)
+        }
+        BackupRequest::PrepareGroups(PrepareGroupsRequest { metadata_offset, topic, groups }) => {
+            wait_for_metadata(broker, metadata_offset).await?;
+            PrepareGroupsRequest::respond(&Ok(prepare_groups(broker, &topic.into(), groups).await))
+        }
+        BackupRequest::ClusterStop(step) => {
+            ClusterStopStep::respond(&Ok(backup.follow_cluster_stop(step).await))
         }
         BackupRequest::ChangeRetentionHold(change) => {
             RetentionHoldChange::respond(&backup.change_retention_holds(change).await)
@@ -126,8 +126,8 @@ fn authorize_and_decode(
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> Result<BackupRequest, BackupError> {
-    let is_status = request.unknown_tagged_fields == StatusRequest.into_kafka().unknown_tagged_fields;
-    let operation = if is_status { Operation::Describe } else { Operation::ClusterAction };
+    let operation =
+        if BackupRequest::is_status(request) { Operation::Describe } else { Operation::ClusterAction };
     if !node.allows(context, operation, Resource::Cluster) {
         let user = &context.principal.name;
         return Err(BackupError::Refused(format!(
@@ -145,42 +145,54 @@ async fn wait_for_metadata(broker: &Broker, offset: i64) -> Result<(), BackupErr
     result.map_err(|_| BackupError::unavailable("its metadata is behind"))
 }
 
-/// Returns the groups whose offsets were committed. A group with members rejects a commit without a
-/// generation.
+/// Returns the groups whose offsets were committed. Only brokers of release 0.3.0 send any in this request.
 async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) -> Vec<String> {
     let mut groups = BTreeMap::<String, Vec<_>>::new();
-    for GroupOffset { group, partition, offset, leader_epoch, metadata } in offsets {
+    for offset in offsets {
+        groups.entry(offset.group.clone()).or_default().push(offset);
+    }
+
+    let outcomes = prepare_groups(broker, &topic, groups).await.into_iter();
+    outcomes.filter(|(_, outcome)| *outcome == GroupOutcome::Prepared).map(|(group, _)| group).collect()
+}
+
+/// Returns the outcome for each group that this broker coordinates, once its offsets are replicated.
+async fn prepare_groups(
+    broker: &Broker,
+    topic: &Str,
+    groups: BTreeMap<String, Vec<GroupOffset>>,
+) -> BTreeMap<String, GroupOutcome> {
+    let mut outcomes = BTreeMap::new();
+    for (group, offsets) in groups {
+        let partitions = Vec::from_iter(offsets.into_iter().map(|offset| commit_partition(topic, offset)));
+        let id = Str::from(group.as_str());
         let topic = topic.clone();
-        let topic_id = partition.topic_id();
-        let partition = partition.index;
-        groups.entry(group).or_default().push(CommitPartition {
-            topic,
-            topic_id,
-            partition,
-            offset,
-            leader_epoch,
-            metadata: metadata.into(),
+        let prepared = broker.groups.execute(&group, move |shard, write_context| {
+            let is_accepted = |codes: Vec<ErrorCode>| codes.iter().all(|code| *code == ErrorCode::None);
+            let is_committed = partitions.is_empty()
+                || shard.restore_offsets(&id, partitions, write_context).is_ok_and(is_accepted);
+            Ok(match is_committed {
+                _ if shard.has_subscriber(&id, &topic) => GroupOutcome::Subscribed,
+                true => GroupOutcome::Prepared,
+                false => GroupOutcome::Rejected,
+            })
         });
+        if let Ok(outcome) = prepared.await {
+            outcomes.insert(group, outcome);
+        }
     }
+    outcomes
+}
 
-    let mut committed = Vec::new();
-    for (group, partitions) in groups {
-        let commit = CommitOffsets {
-            group: group.as_str().into(),
-            member_id: Str::default(),
-            instance_id: None,
-            generation: -1,
-            retention_ms: None,
-            supports_member_epochs: true,
-            partitions,
-        };
-        let codes =
-            broker.groups.execute(&group, |shard, write_context| shard.commit(commit, write_context)).await;
-        committed
-            .extend(codes.is_ok_and(|all| all.iter().all(|code| *code == ErrorCode::None)).then_some(group));
+fn commit_partition(topic: &Str, committed: GroupOffset) -> CommitPartition {
+    CommitPartition {
+        topic: topic.clone(),
+        topic_id: committed.partition.topic_id(),
+        partition: committed.partition.index,
+        offset: committed.offset,
+        leader_epoch: committed.leader_epoch,
+        metadata: committed.metadata.into(),
     }
-
-    committed
 }
 
 /// Returns the share groups whose start offsets were reset. A group with members rejects the reset.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinators::transaction::{Producer, TransactionProtocol};
+use ottla_wire::ErrorCode;
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse};
 
 use super::{RequestContext, transactions};
@@ -31,6 +32,9 @@ pub async fn handle(
 
     let ended = async {
         transactions::authorize(broker, context, &request.transactional_id)?;
+        if broker.backup.refuses_writes() {
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
         transactions::run_with_producer_id(
             broker,
             &request.transactional_id,

@@ -15,6 +15,7 @@ use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 use ottla_wire::messages::DescribeClusterResponse;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::changes;
@@ -25,15 +26,70 @@ use crate::replication::Connections;
 pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout for any other request, and for the retries of a metadata change.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// A stopping broker waits only this long for the controllers, which may have stopped before it.
+const STOPPING_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How far the shutdown of this broker has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum StopPhase {
+    Running,
+    Stopping,
+    /// All brokers are stopping.
+    RefusingWrites,
+    /// The backup has ended.
+    Ended,
+}
 
 pub(super) struct ClusterNodes {
-    clients: ClusterClients,
+    pub(super) clients: ClusterClients,
+    stop_phase: watch::Sender<StopPhase>,
     idle_connections: Mutex<BTreeMap<i32, <Connections as Connect>::Peer>>,
 }
 
 impl ClusterNodes {
     pub(super) fn new(clients: ClusterClients) -> Self {
-        Self { clients, idle_connections: Mutex::default() }
+        Self {
+            clients,
+            stop_phase: watch::Sender::new(StopPhase::Running),
+            idle_connections: Mutex::default(),
+        }
+    }
+
+    pub(super) fn stop_phase(&self) -> StopPhase {
+        *self.stop_phase.borrow()
+    }
+
+    pub(super) fn advance_to(&self, phase: StopPhase) {
+        self.stop_phase.send_modify(|current| *current = phase.max(*current));
+    }
+
+    pub(super) async fn wait_for_phase(&self, phase: StopPhase) {
+        // This cannot fail, because `self` has the sender.
+        drop(self.stop_phase.subscribe().wait_for(|current| *current >= phase).await);
+    }
+
+    /// Runs a request to the controllers, unless this broker stops and they do not respond.
+    async fn unless_abandoned<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+        let abandoned = async {
+            self.wait_for_phase(StopPhase::Stopping).await;
+            sleep(STOPPING_TIMEOUT).await;
+        };
+        tokio::select! {
+            result = request => Some(result),
+            () = abandoned => None,
+        }
+    }
+
+    async fn change_with_retries(&self, change: MetadataChange) -> Result<(), BackupError> {
+        let began = Instant::now();
+        loop {
+            match self.try_change(change.clone()).await {
+                Err(BackupError::Unavailable(_)) if began.elapsed() < TIMEOUT => {
+                    self.clients.channel.back_off(TIMEOUT / 50).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     async fn try_change(&self, change: MetadataChange) -> Result<(), BackupError> {
@@ -63,8 +119,13 @@ impl BackupCluster for ClusterNodes {
     }
 
     fn fresh_image(&self) -> BackupFuture<'_, Arc<MetadataImage>> {
-        let unavailable = || BackupError::unavailable("the controller quorum is not available");
-        Box::pin(async move { self.clients.metadata_reader.read().await.ok_or_else(unavailable) })
+        Box::pin(async move {
+            let image = self.unless_abandoned(self.clients.metadata_reader.read()).await.flatten();
+            // Once no broker accepts writes, the last known metadata is as good as any later one.
+            let last_known =
+                || (self.stop_phase() == StopPhase::RefusingWrites).then(|| self.clients.controller.image());
+            image.or_else(last_known).ok_or_else(quorum_unavailable)
+        })
     }
 
     fn call(&self, broker: i32, request: BackupRequest) -> BackupFuture<'_, DescribeClusterResponse> {
@@ -96,15 +157,11 @@ impl BackupCluster for ClusterNodes {
 
     fn commit_change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
         Box::pin(async move {
-            let began = Instant::now();
-            loop {
-                match self.try_change(change.clone()).await {
-                    Err(BackupError::Unavailable(_)) if began.elapsed() < TIMEOUT => {
-                        self.clients.channel.back_off(TIMEOUT / 50).await;
-                    }
-                    result => return result,
-                }
-            }
+            self.unless_abandoned(self.change_with_retries(change)).await.ok_or_else(quorum_unavailable)?
         })
     }
+}
+
+fn quorum_unavailable() -> BackupError {
+    BackupError::unavailable("the controller quorum is not available")
 }

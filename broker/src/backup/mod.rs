@@ -4,15 +4,19 @@
 //!   controller.
 //! - `run` is the backup coordinator's loop. `points` creates regular restore points, and `on_demand`
 //!   requests extra ones. `maintenance` runs garbage collection and audits, and `status` reports problems.
-//! - `restore` creates restored topics, `downloads` downloads their records, and `reads` serves fetches
-//!   meanwhile, from the backup that `sources` chooses. `losses` records the offsets skipped in a damaged
-//!   backup, and `plans` stores restore plans.
+//! - `cluster_stop` takes the last point when all brokers stop together.
+//! - `start_hold` keeps a new cluster from serving while its user has to decide about a restore.
+//! - `restore` and `topic_restore` create restored topics, `downloads` downloads their records, and `reads`
+//!   serves fetches meanwhile, from the backup that `sources` chooses. `losses` records the offsets skipped
+//!   in a damaged backup, and `plans` stores restore plans.
 //! - `tiered_history` copies restored records to tiered storage, and `retention_holds` suspends their
 //!   retention. `topic_clients` prepares the groups and transactions of a single restored topic.
 
 pub mod changes;
 #[expect(clippy::disallowed_methods, reason = "the clock and the network that simulations replace")]
 mod cluster;
+#[expect(clippy::disallowed_methods, reason = "limits the waits on tokio")]
+mod cluster_stop;
 #[expect(clippy::disallowed_methods, reason = "runs downloads on tokio")]
 mod downloads;
 pub mod leader;
@@ -37,10 +41,13 @@ mod service;
 mod setup;
 #[expect(clippy::disallowed_methods, reason = "paces the loads on tokio")]
 mod sources;
+mod start_hold;
 mod status;
 #[expect(clippy::disallowed_methods, reason = "timestamps the staged segments")]
 mod tiered_history;
+#[expect(clippy::disallowed_methods, reason = "waits for the coordinators on tokio")]
 mod topic_clients;
+mod topic_restore;
 
 pub use cluster::UPLOAD_TIMEOUT;
 pub use on_demand::LAST_POINT_TIMEOUT;

@@ -1,9 +1,10 @@
-//! On-demand restore points: for an admin command, before a broker stops, and before a topic is deleted.
+//! On-demand restore points: for an admin command, for a new definition, before a broker stops, and before a
+//! topic is deleted.
 
 use std::time::Duration;
 
 use ottla_backup::coordinator::BackupCluster as _;
-use ottla_backup::protocol::{BackupCall as _, CreateRestorePointRequest};
+use ottla_backup::protocol::{BackupCall as _, CreateRestorePointRequest, DefinitionUpdate};
 use ottla_backup::{BackupError, state};
 use ottla_log::TimestampMs;
 use parking_lot::Mutex;
@@ -21,10 +22,14 @@ const TIMEOUT_BACKOFF: Duration = Duration::from_secs(30);
 
 pub(super) type RestorePointReply = oneshot::Sender<Result<TimestampMs, BackupError>>;
 
+/// A new definition, and where to report whether a point has it.
+pub(super) type PendingDefinition = (DefinitionUpdate, oneshot::Sender<Result<(), BackupError>>);
+
 #[derive(Default)]
 pub(super) struct RestorePointRequests {
     /// The pending requests on the backup coordinator. The next restore point completes them all.
     waiting: Mutex<Vec<RestorePointReply>>,
+    definitions: Mutex<Vec<PendingDefinition>>,
     arrived: Notify,
     /// When a wait last reached the full [`LAST_POINT_TIMEOUT`].
     timed_out: Mutex<Option<Instant>>,
@@ -35,9 +40,21 @@ impl RestorePointRequests {
         std::mem::take(&mut *self.waiting.lock())
     }
 
+    /// Oldest first, without those whose sender has given up.
+    pub(super) fn take_definitions(&self) -> Vec<PendingDefinition> {
+        let mut definitions = std::mem::take(&mut *self.definitions.lock());
+        definitions.retain(|(_, reply)| !reply.is_closed());
+        definitions
+    }
+
+    pub(super) fn clear(&self) {
+        self.waiting.lock().clear();
+        self.definitions.lock().clear();
+    }
+
     /// Waits until a request is pending.
     pub(super) async fn wait(&self) {
-        while self.waiting.lock().is_empty() {
+        while self.waiting.lock().is_empty() && self.definitions.lock().is_empty() {
             self.arrived.notified().await;
         }
     }
@@ -49,6 +66,24 @@ impl BackupService {
     /// # Errors
     /// This broker is not the backup coordinator, or the attempt produced no complete restore point.
     pub async fn create_restore_point(&self) -> Result<TimestampMs, BackupError> {
+        self.with_next_point(|reply| self.restore_point_requests.waiting.lock().push(reply)).await
+    }
+
+    /// Handles `BackupRequest::UpdateDefinition`.
+    ///
+    /// # Errors
+    /// A part is invalid, this broker is not the backup coordinator, or the store failed.
+    pub async fn update_definition(&self, update: DefinitionUpdate) -> Result<(), BackupError> {
+        // An invalid part must not fail the point.
+        update.parts.values().try_for_each(ottla_backup::definition::PartContent::check)?;
+        self.with_next_point(|reply| self.restore_point_requests.definitions.lock().push((update, reply)))
+            .await
+    }
+
+    async fn with_next_point<T>(
+        &self,
+        enqueue: impl FnOnce(oneshot::Sender<Result<T, BackupError>>),
+    ) -> Result<T, BackupError> {
         let coordinator_changed =
             || BackupError::unavailable("the backup's coordinator has changed: try again");
         if !self.is_enabled() {
@@ -58,7 +93,7 @@ impl BackupService {
         }
 
         let (reply, outcome) = oneshot::channel();
-        self.restore_point_requests.waiting.lock().push(reply);
+        enqueue(reply);
         self.restore_point_requests.arrived.notify_one();
 
         match timeout(UPLOAD_TIMEOUT, self.stopping.run_until_cancelled(outcome)).await {

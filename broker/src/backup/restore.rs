@@ -1,4 +1,4 @@
-//! Creates the topics of a restore: all of them in a new cluster, or one in a running cluster.
+//! Restores a backup into a new cluster, before its brokers serve.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,23 +6,25 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use ottla_backup::coordinator::BackupCluster as _;
 use ottla_backup::import::AclEnforcement;
-use ottla_backup::protocol::{MetadataChange, RestoreDetails, TopicRestore, TopicRestored};
+use ottla_backup::protections::AclMode;
+use ottla_backup::protocol::MetadataChange;
 use ottla_backup::restore::{
-    CONSUMER_NOTICE, ClusterRestore, RestoreOptions, RestorePlan, TopicPlan, decode_record,
+    ClusterRestore, Recovery, RecoveryOptions, RestoreOptions, RestorePlan, decode_record,
 };
-use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
-use ottla_backup::{BackupError, SelectedRestorePoint, time};
-use ottla_common::random_uuid;
-use ottla_log::TimestampMs;
+use ottla_backup::state::{self, CLUSTER, HoldReason, PlanId, StateEntry};
+use ottla_backup::{BackupError, Catalog, Repository, SelectedRestorePoint, time};
 use ottla_quorum::{MetadataImage, MetadataRecord};
-use tokio::time::timeout;
+use ottla_security::SecurityState;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::changes::check_empty;
-use super::run::FailureLog;
+use super::run::{FailureLog, SECOND};
 use super::service::BackupService;
+use super::setup::acl_mode;
+use super::start_hold::{Hold, PublishedHold};
 use crate::config::Config;
-use crate::partition::{has_tiering_state, is_internal};
+use crate::partition::topic_config;
 
 /// How often a restore logs why it is waiting for other brokers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -33,12 +35,13 @@ const TOPICS_PER_REQUEST: usize = 100;
 const MAX_REVOKED_LIST_BYTES: usize = 16 << 10;
 
 impl BackupService {
-    /// Returns once the configured backup is restored, if there is one. No client may be served before.
-    /// `config` has the current security properties.
+    /// Returns once the configured backup is restored, or the cluster may start without one. No client may be
+    /// served before.
     ///
     /// # Errors
     /// The restore cannot succeed with this configuration or this backup.
-    pub async fn restore_cluster(self: &Arc<Self>, config: &Config) -> Result<(), BackupError> {
+    pub async fn restore_cluster(self: &Arc<Self>, access: &Arc<SecurityState>) -> Result<(), BackupError> {
+        self.await_empty_start().await;
         if let Some(point) = state::restored_point(&self.image()).filter(|_| self.setup.restore.is_some()) {
             info!(
                 point = time::format(point),
@@ -46,17 +49,17 @@ impl BackupService {
             );
         }
 
-        let enforcement = self.acl_enforcement(config);
         let mut failure_log = FailureLog::new("failed to restore the backup");
         loop {
             let image = self.image();
-            let has_begun = state::get::<PlanId>(&image, CLUSTER, state::PLAN).is_some();
-            if state::restored_point(&image).is_some() || (self.setup.restore.is_none() && !has_begun) {
+            if state::restored_point(&image).is_some() || (self.setup.restore.is_none() && !has_begun(&image))
+            {
                 return Ok(());
             }
 
             let service = Arc::clone(self);
-            let step = async move { service.continue_restore(enforcement).await };
+            let access = Arc::clone(access);
+            let step = async move { service.continue_restore(&access).await };
             match self.run_blocking(step.boxed()).await? {
                 Err(error @ BackupError::Unavailable(_)) => {
                     failure_log.record_and_back_off(Some(&error)).await;
@@ -67,12 +70,12 @@ impl BackupService {
     }
 
     /// Runs the next step. Progress is stored in the metadata log, so any broker can continue after a crash.
-    async fn continue_restore(&self, enforcement: AclEnforcement) -> Result<(), BackupError> {
+    async fn continue_restore(&self, access: &SecurityState) -> Result<(), BackupError> {
         let image = self.image();
         match (state::get::<PlanId>(&image, CLUSTER, state::PLAN), &self.setup.restore) {
             (None, Some((request, brokers))) => {
                 check_empty(&image)?;
-                self.begin_restore(request, *brokers, enforcement).await
+                self.begin_restore(request, *brokers, access).await
             }
             (None, None) => Ok(()),
             (Some(id), _) => {
@@ -96,50 +99,134 @@ impl BackupService {
         &self,
         request: &ClusterRestore,
         brokers: usize,
-        enforcement: AclEnforcement,
+        access: &SecurityState,
     ) -> Result<(), BackupError> {
         let (repository, SelectedRestorePoint { catalog, mut warnings }) =
             request.choose(self.location(None)?, &self.image().cluster_id).await?;
+        let enforcement = self.acl_enforcement(&access.config());
         warnings.extend(repository.check_imported_point(catalog.id(), enforcement).await?);
         warnings.iter().for_each(|warning| warn!("{warning}"));
 
-        let source = repository.cluster_id().to_owned();
+        let source = repository.cluster_id();
+        let recovery = repository.recovery(&catalog, self.setup.allows_revoked).await?;
+        self.await_protections(&recovery, source, access).await?;
+        self.await_revocations(&recovery, access).await?;
+
         let point = time::format(catalog.id().time);
         info!(
             source,
             point, "restoring this backup once {brokers} brokers are running (ottla.restore.brokers)"
         );
+        let requested = self.publish_restore_config(request, source).await?;
+        if !has_begun(&*self.await_turn(&requested, brokers).await) {
+            self.commit_plan(&repository, (&catalog, &recovery), &access.config()).await?;
+            self.wait_for_image(&has_begun).await;
+        }
+        Ok(())
+    }
 
-        let has_begun = |image: &_| state::get::<PlanId>(image, CLUSTER, state::PLAN).is_some();
-        let requested = self.publish_restore_config(request, &source).await?;
+    /// Returns once this cluster protects the records as well as the backup's cluster did. Only an operator
+    /// can correct that in a running broker, so on a server it is an error.
+    async fn await_protections(
+        &self,
+        recovery: &Recovery,
+        source: &str,
+        access: &SecurityState,
+    ) -> Result<(), BackupError> {
+        if self.setup.allows_weaker_settings {
+            return Ok(());
+        }
+        let check_acls = || self.check_acl_mode(&access.config(), recovery.acl_mode, source);
+        let Some(protections) = &self.setup.protections else { return check_acls() };
+
+        let differences = recovery.weaker_settings(protections);
+        let mut published = PublishedHold::default();
+        loop {
+            let hold = weaker_settings_hold(&differences, check_acls().is_ok());
+            let is_held = hold.is_some() && !has_begun(&self.image());
+            self.publish_hold(&mut published, hold).await?;
+            if !is_held {
+                return Ok(());
+            }
+            sleep(SECOND).await;
+        }
+    }
+
+    /// Has the operator add the backup's revoked certificates to this cluster's list, and waits until this
+    /// broker has loaded them.
+    async fn await_revocations(
+        &self,
+        recovery: &Recovery,
+        access: &SecurityState,
+    ) -> Result<(), BackupError> {
+        let mut missing = recovery.revocations();
+        let mut reported_at: Option<Instant> = None;
+        while self.setup.protections.is_some() && !has_begun(&self.image()) {
+            let loaded = access.revocations();
+            let now = self.cluster.now().0 / 1000;
+            missing.retain(|subject, (issued_before, expires)| {
+                *expires > now && loaded.valid_from(subject).unwrap_or(0) < *issued_before
+            });
+            if missing.is_empty() {
+                break;
+            }
+
+            if reported_at.is_none() {
+                let entries = state::revoked_certificate_entries(&missing);
+                self.cluster.commit_change(MetadataChange::State(entries)).await?;
+            }
+            if reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+                info!(
+                    subjects = missing.len(),
+                    "waiting for the operator to revoke the certificates that the backup has revoked"
+                );
+                reported_at = Some(Instant::now());
+            }
+            sleep(SECOND / 5).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the restore has begun, or until this broker is to begin it.
+    async fn await_turn(&self, requested: &str, brokers: usize) -> Arc<MetadataImage> {
         let is_due =
-            |image: &_| self.is_coordinator(image) && wait_reason(image, &requested, brokers).is_none();
-        let image = loop {
+            |image: &_| self.is_coordinator(image) && wait_reason(image, requested, brokers).is_none();
+        loop {
             if let Ok(image) =
                 timeout(REPORT_INTERVAL, self.wait_for_image(&|image| has_begun(image) || is_due(image)))
                     .await
             {
-                break image;
-            } else if let Some(reason) = wait_reason(&self.image(), &requested, brokers) {
+                return image;
+            } else if let Some(reason) = wait_reason(&self.image(), requested, brokers) {
                 warn!(reason, "the restore has not started");
             }
-        };
-
-        if !has_begun(&image) {
-            let mut plan =
-                repository.plan_cluster(&catalog, self.restore_options(self.setup.allows_damaged)).await?;
-            let id = PlanId { source, nonce: self.cluster.nonce() };
-            plan.revoked = repository.revoked_after(&catalog).await?;
-            if self.setup.is_drill {
-                plan.records.retain(|record| !limits_clients(record));
-            }
-
-            self.store_plan(&id, &plan).await?;
-            self.record_losses(&plan.losses_with_topic_ids()).await?;
-            self.cluster.commit_change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await?;
-            self.wait_for_image(&has_begun).await;
         }
-        Ok(())
+    }
+
+    async fn commit_plan(
+        &self,
+        repository: &Repository,
+        (catalog, recovery): (&Catalog, &Recovery),
+        config: &Config,
+    ) -> Result<(), BackupError> {
+        let defaults = topic_config(config, &self.image(), "").log;
+        let limit = |limit: i64| if limit < 0 { i64::MAX } else { limit };
+        let default_retention = [defaults.retention_ms, defaults.retention_bytes].map(limit);
+        let options = RecoveryOptions { has_offset_gap: self.setup.has_offset_gap, default_retention };
+        let mut plan = repository
+            .plan_recovery((catalog, recovery), self.restore_options(self.setup.allows_damaged), options)
+            .await?;
+        if self.setup.is_drill {
+            plan.records.retain(|record| !limits_clients(record));
+            plan.revoked.clear();
+        }
+
+        let id = PlanId { source: repository.cluster_id().to_owned(), nonce: self.cluster.nonce() };
+        self.store_plan(&id, &plan).await?;
+        self.record_losses(&plan.losses_with_topic_ids()).await?;
+        let access_time = StateEntry::set(CLUSTER, state::ACCESS_TIME, &recovery.access_time(plan.point));
+        self.cluster.commit_change(MetadataChange::State(vec![access_time])).await?;
+        self.cluster.commit_change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await
     }
 
     /// Publishes this broker's configured source cluster and restore time in the metadata log, and returns
@@ -160,7 +247,6 @@ impl BackupService {
 
     async fn end_restore(&self, id: &PlanId, mut plan: RestorePlan) -> Result<(), BackupError> {
         self.create_topics(id, &mut plan).await?;
-        warn!("{CONSUMER_NOTICE}");
 
         let mut revoked = String::new();
         for access in &plan.revoked {
@@ -176,14 +262,13 @@ impl BackupService {
                 "... (see the brokers' logs)",
             );
         }
-        let entries = vec![
-            StateEntry::set(CLUSTER, state::REVOKED, &revoked),
-            StateEntry::set(CLUSTER, state::POINT, &plan.point.time),
-        ];
+        let mut entries = state::obsolete_after_restore(&self.image());
+        entries.push(StateEntry::set(CLUSTER, state::REVOKED, &revoked));
+        entries.push(StateEntry::set(CLUSTER, state::POINT, &plan.point.time));
         self.cluster.commit_change(MetadataChange::EndRestore(id.clone(), plan.records, entries)).await
     }
 
-    async fn create_topics(&self, id: &PlanId, plan: &mut RestorePlan) -> Result<(), BackupError> {
+    pub(super) async fn create_topics(&self, id: &PlanId, plan: &mut RestorePlan) -> Result<(), BackupError> {
         for topic in plan.topics.iter_mut().filter(|_| !self.setup.has_tiering) {
             topic.configs.remove("remote.storage.enable");
         }
@@ -204,91 +289,54 @@ impl BackupService {
         Ok(())
     }
 
-    fn acl_enforcement(&self, config: &Config) -> AclEnforcement {
-        match &config.authorizer {
+    /// Checks that this cluster enforces ACLs as strictly as the one with the ID `source`.
+    pub(super) fn check_acl_mode(
+        &self,
+        config: &Config,
+        required: AclMode,
+        source: &str,
+    ) -> Result<(), BackupError> {
+        if self.setup.allows_without_acls || acl_mode(config) >= required {
+            return Ok(());
+        }
+        Err(BackupError::Refused(format!(
+            "cluster {source} restricts access with ACLs, but this cluster does not enforce them as strictly. \
+             Enable the authorizer without permissive mode and without allow.everyone.if.no.acl.found, or set \
+             ottla.restore.allow.without.acls=true (spec.restore.allowWithoutAcls on Kubernetes)"
+        )))
+    }
+
+    /// For the check of an imported backup.
+    pub(super) fn acl_enforcement(&self, config: &Config) -> AclEnforcement {
+        match acl_mode(config) {
             _ if self.setup.allows_without_acls => AclEnforcement::Waived,
-            Some(authorizer) if !authorizer.is_permissive && !authorizer.allows_without_acls => {
-                AclEnforcement::Strict
-            }
-            _ => AclEnforcement::Missing,
+            AclMode::Strict => AclEnforcement::Strict,
+            AclMode::Ignored | AclMode::AllowsByDefault => AclEnforcement::Missing,
         }
     }
 
-    fn restore_options(&self, allows_damaged: bool) -> RestoreOptions {
+    pub(super) fn restore_options(&self, allows_damaged: bool) -> RestoreOptions {
         RestoreOptions {
             now: self.cluster.now(),
             retention_hold_ms: self.setup.retention_hold_ms,
             allows_damaged,
         }
     }
+}
 
-    /// Handles the requests to restore a topic. For a tenant, `granted_at` is the earliest allowed point.
-    ///
-    /// # Errors
-    /// The name is taken, the backup lacks the topic or is damaged, or the store failed.
-    pub async fn restore_topic(
-        self: &Arc<Self>,
-        request: TopicRestore,
-        allows_damaged: bool,
-        granted_at: Option<TimestampMs>,
-        config: &Config,
-    ) -> Result<TopicRestored, BackupError> {
-        let name = &request.new_name;
-        if self.image().topics.by_name(name).is_some() || is_internal(name) || has_tiering_state(name) {
-            return Err(BackupError::Refused(format!(
-                "the topic {name} already exists or is internal: restore under another name"
-            )));
-        }
-        let service = Arc::clone(self);
-        let enforcement = self.acl_enforcement(config);
-        let restore = async move {
-            service.create_restored_topic(&request, allows_damaged, granted_at, enforcement).await
-        };
-        self.run_blocking(restore.boxed()).await?
-    }
+fn has_begun(image: &MetadataImage) -> bool {
+    state::get::<PlanId>(image, CLUSTER, state::PLAN).is_some()
+}
 
-    async fn create_restored_topic(
-        &self,
-        request: &TopicRestore,
-        allows_damaged: bool,
-        granted_at: Option<TimestampMs>,
-        enforcement: AclEnforcement,
-    ) -> Result<TopicRestored, BackupError> {
-        let source = request.source.clone().unwrap_or_else(|| self.image().cluster_id.to_string());
-        let repository = self.location(Some(&source))?.find(Some(&source)).await?;
-        let topic_id = random_uuid().map_err(BackupError::unavailable)?;
-        let TopicPlan { mut plan, offsets, share_offsets, mut warnings } = repository
-            .plan_topic(request, topic_id, self.restore_options(allows_damaged), granted_at)
-            .await?;
-        warnings.extend(repository.check_imported_topic(plan.point, enforcement).await?);
-        let id = PlanId { source, nonce: self.cluster.nonce() };
-        warnings.extend(self.abort_open_transactions(&request.new_name).await?);
-
-        if allows_damaged {
-            // The key contains the plan ID, so it has no effect if this restore fails.
-            let opt_in = StateEntry::set(CLUSTER, &id.allow_damaged_key(), &"");
-            self.cluster.commit_change(MetadataChange::State(vec![opt_in])).await?;
-        }
-        self.store_plan(&id, &plan).await?;
-        let created = self.create_topics(&id, &mut plan).await;
-        // After any other failure the topic may exist.
-        if let Err(BackupError::Refused(_)) = created {
-            self.delete_plan(&id).await?;
-        }
-        created?;
-        let hold_until = plan.topics.first().map(|topic| topic.hold_until).unwrap_or_default();
-
-        let mut groups = self.commit_offsets(&request.new_name, offsets).await;
-        groups.extend(self.reset_share_offsets(share_offsets, &mut warnings).await);
-        warnings.iter().for_each(|warning| warn!(topic = request.new_name, "{warning}"));
-        Ok(TopicRestored {
-            point: plan.point.time,
-            bytes: plan.bytes(),
-            hold_until,
-            groups,
-            details: RestoreDetails { warnings, lost: plan.lost },
-        })
-    }
+fn weaker_settings_hold(differences: &[String], enforces_acls: bool) -> Option<Hold> {
+    let acls = (!enforces_acls).then_some("ACLs are not enforced as strictly");
+    let differences =
+        Vec::from_iter(acls.into_iter().chain(differences.iter().map(String::as_str))).join("; ");
+    let message = format!(
+        "the spec protects the records less than the cluster in the backup did: {differences}. Correct the spec, \
+         or set spec.restore.allowWeakerSettings"
+    );
+    (!differences.is_empty()).then_some((HoldReason::WeakerSettings, message))
 }
 
 /// The source cluster's quotas and configs could throttle or reject the client of a restore drill.

@@ -13,11 +13,14 @@ use ottla_backup::{BackupError, PartitionKey};
 use ottla_common::clock::Now;
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::TopicImage;
+use ottla_security::SecurityState;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
 use super::changes::placement_checksum;
+use super::cluster::StopPhase;
+use super::cluster_stop::POLL_INTERVAL;
 use super::points::RestorePointCreator;
 use super::retention_holds::{RetentionHoldTimer, has_retention_holds};
 use super::service::BackupService;
@@ -30,7 +33,7 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 impl BackupService {
     /// Runs the backup coordinator whenever this broker has that role. The broker must be accepting
     /// connections.
-    pub fn start_coordinator(self: &Arc<Self>) {
+    pub fn start_coordinator(self: &Arc<Self>, access: Arc<SecurityState>) {
         let service = Arc::clone(self);
         self.spawn(Box::pin(async move {
             loop {
@@ -39,7 +42,7 @@ impl BackupService {
                 let is_replaced = |image: &MetadataImage| !service.is_coordinator(image);
                 let (collection_sender, collections) = channel(1);
                 let loops = [
-                    service.run_coordinator_loop(collection_sender).boxed(),
+                    service.run_coordinator_loop(collection_sender, &access).boxed(),
                     service.collect_garbage(collections).boxed(),
                     service.mark_source_outdated().boxed(),
                 ];
@@ -49,16 +52,17 @@ impl BackupService {
                 }
 
                 *service.coordinator_status.lock() = CoordinatorStatus::default();
-                drop(service.restore_point_requests.take());
+                service.restore_point_requests.clear();
             }
         }));
     }
 
-    async fn run_coordinator_loop(&self, collections: Sender<GarbageCollection>) {
-        let mut creator = RestorePointCreator::start(self, collections);
+    /// Ends with the cluster's last point.
+    async fn run_coordinator_loop(&self, collections: Sender<GarbageCollection>, access: &SecurityState) {
+        let mut creator = RestorePointCreator::start(self, collections, access);
         let mut restore_failures = FailureLog::new("failed to finish a restore");
         let mut retention_holds = RetentionHoldTimer::default();
-        loop {
+        while self.cluster.stop_phase() != StopPhase::Ended {
             let image = self.wait_for_image(&|image| self.has_work(image)).await;
             let began = Instant::now();
             let pause = match &mut creator {
@@ -69,11 +73,29 @@ impl BackupService {
             // Use the image from before the restore point, so that the restore point already references the
             // backup objects of the image's restored topics.
             restore_failures.record(self.finish_restores(&image, &mut retention_holds).await.as_ref().err());
-            tokio::select! {
-                () = sleep_until(began + pause) => {}
-                () = self.restore_point_requests.wait() => {}
+            if self.pause_unless_all_brokers_stop(began + pause).await
+                && let Some(creator) = &mut creator
+            {
+                self.end_backup(creator).await;
             }
         }
+    }
+
+    /// Waits until the next point is due or requested. Returns true as soon as all brokers are stopping.
+    async fn pause_unless_all_brokers_stop(&self, due: Instant) -> bool {
+        // The question is never canceled, because that would close connections that cannot be replaced.
+        while !self.are_all_brokers_stopping().await {
+            let next_question = async {
+                self.cluster.wait_for_phase(StopPhase::Stopping).await;
+                sleep(POLL_INTERVAL).await;
+            };
+            tokio::select! {
+                () = sleep_until(due) => return false,
+                () = self.restore_point_requests.wait() => return false,
+                () = next_question => {}
+            }
+        }
+        true
     }
 
     fn has_work(&self, image: &MetadataImage) -> bool {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use ottla_backup::protocol::{BackupStatus, BrokerProbe, EarlierBackup, ProblemKind, StoreCheckRequest};
+use ottla_backup::protocol::{BackupStatus, BrokerProbe, ProblemKind, StoreCheckRequest};
 use ottla_backup::state::{self, CLUSTER, PlanId};
 use ottla_backup::upload::{TaskOutcome, UploadRequest, upload};
 use ottla_backup::{BackupError, BackupLocation, Repository};
@@ -121,7 +121,7 @@ impl BackupService {
     ///
     /// # Errors
     /// The name is invalid, the store failed, or this broker has no backup store.
-    pub async fn record_name(&self, name: &str) -> Result<Vec<EarlierBackup>, BackupError> {
+    pub async fn record_name(&self, name: &str) -> Result<(), BackupError> {
         let repository = self.repository(&self.image().cluster_id)?;
         let name = name.to_owned();
         self.run_blocking(async move { repository.record_name(&name).await }.boxed()).await?
@@ -137,13 +137,13 @@ impl BackupService {
         let image = self.image();
         let source = state::get::<PlanId>(&image, CLUSTER, state::PLAN).map(|plan| plan.source);
         let mut status = self.coordinator_status.lock().report(source.as_deref(), Now::read());
-        status.details.is_enabled = self.is_enabled();
-        status.details.lost = state::lost_ranges(&image);
-        status.details.holds = state::retention_holds(&image);
-        status.details.problems.extend(source_in_use(&image).map(|text| (ProblemKind::SourceInUse, text)));
+        status.is_enabled = self.is_enabled();
+        status.lost = state::lost_ranges(&image);
+        status.holds = state::retention_holds(&image);
+        status.problems.extend(source_in_use(&image).map(|text| (ProblemKind::SourceInUse, text)));
         let allows_outdated = self.setup.restore.as_ref().is_some_and(|(request, _)| request.allows_outdated);
         if allows_outdated && state::restored_point(&image).is_some() {
-            status.details.problems.insert(ProblemKind::OutdatedAllowed, OUTDATED_ALLOWED.to_owned());
+            status.problems.insert(ProblemKind::OutdatedAllowed, OUTDATED_ALLOWED.to_owned());
         }
 
         let downloads = self.downloads.lock();

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ottla_backup::coordinator::BackupSettings;
+use ottla_backup::protections::{AclMode, Protections};
 use ottla_backup::restore::ClusterRestore;
 use ottla_backup::{BackupError, BackupLocation, RestorePointSelector, Spawner, time};
 use ottla_config::{BACKUP_STORE_PREFIX, JavaRegex, RESTORE_STORE_PREFIX, StoreProperties};
@@ -31,8 +32,18 @@ pub struct BackupSetup {
     pub(super) has_tiering: bool,
     /// Whether the restore of the cluster may leave out missing or corrupt records.
     pub(super) allows_damaged: bool,
-    /// Whether an imported backup may be restored although this cluster does not enforce ACLs.
+    /// Whether a backup may be restored although this cluster enforces ACLs less strictly than its source.
     pub(super) allows_without_acls: bool,
+    /// Whether the restore of the cluster brings back access that was revoked after the point.
+    pub(super) allows_revoked: bool,
+    /// Whether the cluster may be restored with a weaker authorizer and weaker `protections`.
+    pub(super) allows_weaker_settings: bool,
+    pub(super) has_offset_gap: bool,
+    /// The protections of this cluster's spec. Only the operator sets them.
+    pub(super) protections: Option<Protections>,
+    /// The name to look for in the store before the first start.
+    pub(super) name: Option<String>,
+    pub(super) starts_empty: bool,
     /// Whether this is the temporary broker of a restore drill (a test restore).
     pub(super) is_drill: bool,
     pub(super) memory_bytes: Option<u64>,
@@ -57,6 +68,12 @@ impl BackupSetup {
             has_tiering: config.remote_storage.is_enabled,
             allows_damaged: config.restore.allows_damaged,
             allows_without_acls: config.restore.allows_without_acls || config.restore.is_test_restore,
+            allows_revoked: config.restore.allows_revoked || config.restore.is_test_restore,
+            allows_weaker_settings: config.restore.allows_weaker_settings,
+            has_offset_gap: config.restore.has_offset_gap && !config.restore.is_test_restore,
+            protections: protections(config)?,
+            name: config.backup.name.clone(),
+            starts_empty: config.backup.starts_empty,
             is_drill: config.restore.is_test_restore,
             memory_bytes: memory::usable_memory_bytes(),
         };
@@ -105,6 +122,25 @@ impl Drop for BackupSetup {
         // This may be dropped in an async task, which must not block.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
+}
+
+/// How a configuration treats ACLs.
+pub(super) fn acl_mode(config: &Config) -> AclMode {
+    match &config.authorizer {
+        None => AclMode::Ignored,
+        Some(authorizer) if authorizer.is_permissive => AclMode::Ignored,
+        Some(authorizer) if authorizer.allows_without_acls => AclMode::AllowsByDefault,
+        Some(_) => AclMode::Strict,
+    }
+}
+
+fn protections(config: &Config) -> Result<Option<Protections>, BackupError> {
+    let parsed = config.restore.protections.as_deref().map(serde_json::from_str).transpose();
+    parsed.map_err(|error| {
+        BackupError::Refused(format!(
+            "ottla.backup.protections: {error}: remove it, because only the operator sets it"
+        ))
+    })
 }
 
 fn check_drill(config: &Config) -> Result<(), BackupError> {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_backup::protocol::{BackupStatus, ProblemKind, StatusDetails};
+use ottla_backup::protocol::{BackupStatus, ProblemKind};
 use ottla_backup::state::{self, PlanId};
 use ottla_backup::{BackupError, time};
 use ottla_common::clock::{Millis, Now};
@@ -29,6 +29,8 @@ pub(super) struct CoordinatorStatus {
     pub(super) restore_window: Option<(TimestampMs, TimestampMs)>,
     pub(super) index_bytes: u64,
     pub(super) damaged_objects: u64,
+    /// The digests of the definition of the last published point.
+    pub(super) definition: Option<BTreeMap<String, String>>,
     /// Why the last attempt produced no complete restore point.
     pub(super) problem: Option<BackupError>,
     pub(super) gc_problem: Option<BackupError>,
@@ -46,18 +48,15 @@ impl CoordinatorStatus {
             age_ms = age_ms.max(now.wall_ms.saturating_sub(point_time.0));
         }
 
-        let details = StatusDetails {
-            point_age_ms: age_ms.unsigned_abs(),
-            index_bytes: self.index_bytes,
-            problems: self.problems(source, age_ms, TimestampMs(now.wall_ms)),
-            ..StatusDetails::default()
-        };
         BackupStatus {
             is_coordinator: true,
             oldest_point,
             newest_point,
             problem: self.problem.clone(),
-            details,
+            point_age_ms: age_ms.unsigned_abs(),
+            index_bytes: self.index_bytes,
+            definition: self.definition.clone(),
+            problems: self.problems(source, age_ms, TimestampMs(now.wall_ms)),
             ..BackupStatus::default()
         }
     }
@@ -118,13 +117,13 @@ mod tests {
     }
 
     fn problems(status: &CoordinatorStatus, monotonic_ms: i64, wall_ms: i64) -> Vec<ProblemKind> {
-        status.report(None, Now { monotonic_ms, wall_ms }).details.problems.into_keys().collect()
+        status.report(None, Now { monotonic_ms, wall_ms }).problems.into_keys().collect()
     }
 
     #[test]
     fn a_restored_cluster_without_a_point_names_the_backup_to_keep() {
         let status = with_point(None).report(Some("old"), Now { monotonic_ms: 0, wall_ms: 0 });
-        assert!(status.details.problems[&ProblemKind::NoCompletePoint].contains("backup of cluster old"));
+        assert!(status.problems[&ProblemKind::NoCompletePoint].contains("backup of cluster old"));
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub struct NodeContext {
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
     /// Authentication and authorization state.
-    pub access: SecurityState,
+    pub access: Arc<SecurityState>,
 }
 
 impl NodeContext {

@@ -147,7 +147,7 @@ impl SharedServer {
             quotas: Arc::new(Quotas::new(&config.quotas)),
             loggers,
             metrics: Arc::default(),
-            access,
+            access: Arc::new(access),
             config,
         });
 

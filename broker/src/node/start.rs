@@ -190,7 +190,7 @@ async fn start_broker(
     node.broker.wait_for_metadata(|image| image.active_broker(node.broker.node_id).is_some()).await;
     node.broker.wait_for_latest_metadata().await;
 
-    if let Err(error) = node.broker.backup.restore_cluster(&node.broker.access.config()).await {
+    if let Err(error) = node.broker.backup.restore_cluster(&node.broker.access).await {
         cancel_on_error.disarm();
         return Ok((node, Some(error)));
     }
@@ -198,7 +198,7 @@ async fn start_broker(
 
     warn_about_lower_min_isr(&node.broker.config, &node.broker.image());
     node.serve(listeners);
-    node.broker.backup.start_coordinator();
+    node.broker.backup.start_coordinator(Arc::clone(&node.broker.access));
     node.broker.cleaner.start()?;
     node.broker.ready.store(true, Ordering::Release);
     cancel_on_error.disarm();

@@ -8,7 +8,6 @@ use ottla_common::clock;
 use tracing::{info, warn};
 
 use super::Node;
-use crate::backup::LAST_POINT_TIMEOUT;
 
 /// How long to wait for the metadata to show that this broker is no longer active.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,9 +28,7 @@ impl Node {
         if self.broker.ready.swap(false, Ordering::AcqRel) {
             // Create the backup's final restore point first, because that requires a leader for every
             // partition.
-            let final_restore_point =
-                self.broker.backup.create_final_restore_point("the shutdown", LAST_POINT_TIMEOUT);
-            self.failed.run_until_cancelled(final_restore_point).await;
+            self.failed.run_until_cancelled(self.broker.backup.prepare_stop()).await;
         }
 
         // The broker keeps serving until leadership has moved, and then redirects clients to the new leaders.

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -36,6 +37,8 @@ pub struct BrokerContext {
     pub isr_changes: IsrChanges,
     /// Batches that their producers must resend before any later ones.
     pub not_leader_rejections: Mutex<NotLeaderRejections>,
+    /// Set when all brokers stop together, so that the backup's last point has every record.
+    pub refuses_writes: AtomicBool,
     pub(super) due_work: DueWork,
     cluster: ArcSwap<ClusterImage>,
     /// Bytes copied per step when a log moves to another directory.
@@ -68,6 +71,7 @@ impl BrokerContext {
             proposals: IsrProposals::default(),
             isr_changes: IsrChanges::default(),
             not_leader_rejections: Mutex::default(),
+            refuses_writes: AtomicBool::new(false),
             due_work: DueWork::default(),
             cluster: ArcSwap::new(cluster),
             copy_chunk_bytes: COPY_CHUNK_BYTES,

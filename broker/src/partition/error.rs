@@ -105,6 +105,9 @@ pub enum ProduceError {
         /// `min.insync.replicas`, at most the number of replicas.
         min: usize,
     },
+    /// Clients get NOT_ENOUGH_REPLICAS, and retry.
+    #[error("all brokers are stopping")]
+    ClusterStopping,
     /// The ISR shrank below the minimum before the batch was replicated; it was written.
     #[error("the records were appended, but the ISR shrank below min.insync.replicas")]
     NotEnoughReplicasAfterAppend,
@@ -139,9 +142,10 @@ impl ProduceError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
-            Self::NotEnoughReplicas { .. } | Self::Unverified | Self::EarlierBatchMissing => {
-                ErrorCode::NotEnoughReplicas
-            }
+            Self::NotEnoughReplicas { .. }
+            | Self::Unverified
+            | Self::EarlierBatchMissing
+            | Self::ClusterStopping => ErrorCode::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Self::TimedOut | Self::WouldBlock => ErrorCode::RequestTimedOut,
             Self::Offline | Self::Stalled | Self::NoSpace { .. } => ErrorCode::KafkaStorageError,

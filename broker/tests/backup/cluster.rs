@@ -7,11 +7,6 @@ use ottla_backup::protocol::TopicRestore;
 use ottla_broker::config::Config;
 use ottla_broker::node;
 use ottla_broker::storage::format::InitialQuorum;
-use ottla_wire::messages::alter_user_scram_credentials_request::{
-    ScramCredentialDeletion, ScramCredentialUpsertion,
-};
-use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
-use ottla_wire::messages::{AlterUserScramCredentialsRequest, DeleteAclsRequest};
 
 use super::*;
 use crate::common::pair::format_node;
@@ -144,58 +139,6 @@ async fn the_restore_properties_are_ignored_at_a_restart() {
         assert_eq!(consume(&mut client, "t", 0).await, "0:a 1:b");
         assert!(!has_topic(&node, "deleted"));
     }
-    node.stop().await;
-}
-
-/// Deletes the password of `ada` and her ACL for `t`. Both must exist.
-async fn revoke(client: &mut Client) {
-    let deletions = vec![ScramCredentialDeletion { name: "ada".into(), mechanism: 1, ..Default::default() }];
-    let request = AlterUserScramCredentialsRequest { deletions, ..Default::default() };
-    assert_eq!(client.call(&request, 0).await.results[0].error_code, 0);
-
-    let filters = vec![DeleteAclsFilter {
-        resource_type_filter: 1,
-        resource_name_filter: Some("t".into()),
-        pattern_type_filter: 1,
-        principal_filter: None,
-        host_filter: None,
-        operation: 1,
-        permission_type: 1,
-        ..Default::default()
-    }];
-    let response = client.call(&DeleteAclsRequest { filters, ..Default::default() }, 3).await;
-    assert_eq!(response.filter_results[0].matching_acls.len(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_status_lists_access_revoked_after_the_restore_point() {
-    const READ: i8 = 3;
-    const TOPIC: i8 = 2;
-    let store = Store::new();
-    let (node, mut client) = store.start_source(&AUTHORIZER, &[]).await;
-    allow(&mut client, READ, (TOPIC, "t")).await;
-    allow(&mut client, READ, (TOPIC, "kept")).await;
-    let user = |name: &str| ScramCredentialUpsertion {
-        name: name.into(),
-        mechanism: 1,
-        iterations: 4096,
-        salt: vec![1; 16].into(),
-        salted_password: vec![2; 32].into(),
-        ..Default::default()
-    };
-    let upsertions = vec![user("ada"), user("bob")];
-    client.call(&AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, 0).await;
-    let restore_point = time::format(next_restore_point(&mut client).await);
-    revoke(&mut client).await;
-    destroy(node).await;
-
-    let settings = store.restore(&[AUTHORIZER[0], AUTHORIZER[1], ("ottla.restore.time", &restore_point)]);
-    let (node, mut client) = start(&settings).await;
-    assert_eq!(
-        status(&mut client).await.revoked,
-        ["access of User:ada to t (Topic, Read, Allow removed)", "password of ada"]
-    );
-    revoke(&mut client).await;
     node.stop().await;
 }
 

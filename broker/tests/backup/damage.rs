@@ -1,7 +1,7 @@
 //! Backups with missing or corrupt packs (the objects that contain record batches). A restore loses only the
 //! affected records, and the backup status reports the loss.
 
-use ottla_backup::protocol::{BackupCall as _, BackupStatus, DamagedTopicRestore, ProblemKind};
+use ottla_backup::protocol::{BackupStatus, ProblemKind, TopicRestore};
 use ottla_backup::state;
 
 use super::*;
@@ -29,7 +29,7 @@ async fn assert_only_second_record_lost(client: &mut Client, topic: &str) {
 }
 
 async fn lost_ranges(client: &mut Client) -> Vec<String> {
-    status(client).await.details.lost.iter().map(ToString::to_string).collect()
+    status(client).await.lost.iter().map(ToString::to_string).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,7 +63,7 @@ async fn allow_damaged_can_be_set_after_the_download_finds_corruption() {
     let failed_status =
         poll(async || status(&mut client).await, |status| status.download_problem.is_some()).await;
     assert_fails(failed_status.download_problem.map_or(Ok(()), Err), ALLOW_DAMAGED.0);
-    assert!(failed_status.details.lost.is_empty());
+    assert!(failed_status.lost.is_empty());
 
     let (node, mut client) = start_in(node.stop().await, &store.restore(&[ALLOW_DAMAGED])).await;
     assert_only_second_record_lost(&mut client, "t").await;
@@ -79,9 +79,9 @@ async fn allow_damaged_restores_a_topic_despite_a_missing_pack() {
     std::fs::remove_file(pack).unwrap();
     let (node, mut client) = start_in(node.stop().await, &store.backup(&[])).await;
 
-    let request = DamagedTopicRestore(topic_restore_request("copy", None)).into_kafka();
-    let copy = DamagedTopicRestore::result_of(&client.call(&request, 0).await).unwrap();
-    assert_eq!(copy.details.lost[0].to_string(), "copy-0 (offsets 1 to 1)");
+    let request = TopicRestore { allows_damaged: true, ..topic_restore_request("copy", None) };
+    let copy = restore_topic(&mut client, request).await.unwrap();
+    assert_eq!(copy.lost[0].to_string(), "copy-0 (offsets 1 to 1)");
     assert_only_second_record_lost(&mut client, "copy").await;
     assert_eq!(lost_ranges(&mut client).await, ["copy-0 (offsets 1 to 1)"]);
 
@@ -108,7 +108,7 @@ async fn the_backed_up_cluster_uploads_a_missing_pack_again() {
     // Neither the repair nor a restart hides that earlier points are damaged.
     let (node, mut client) = start_in(node.stop().await, &store.backup(&[])).await;
     next_restore_point(&mut client).await;
-    assert!(status(&mut client).await.details.problems[&ProblemKind::PointsDamaged].contains("/packs/"));
+    assert!(status(&mut client).await.problems[&ProblemKind::PointsDamaged].contains("/packs/"));
     node.stop().await;
 }
 
@@ -121,8 +121,7 @@ async fn the_status_reports_failing_garbage_collection_until_it_recovers() {
     std::fs::create_dir_all(restore_plan_path.parent().unwrap()).unwrap();
     std::fs::write(&restore_plan_path, "corrupt").unwrap();
 
-    let problem =
-        |status: BackupStatus| status.details.problems.get(&ProblemKind::CollectionFailing).cloned();
+    let problem = |status: BackupStatus| status.problems.get(&ProblemKind::CollectionFailing).cloned();
     let message = poll(async || problem(status(&mut client).await), Option::is_some).await.unwrap();
     assert!(message.contains(file_name(&restore_plan_path)), "{message}");
 

@@ -67,7 +67,7 @@ async fn interrupt_restore() -> InterruptedRestore {
         |it| it.remaining_bytes == 0 && it.download_problem.is_none(),
     )
     .await;
-    assert!(done.details.problems[&ProblemKind::SourceInUse].contains(&source));
+    assert!(done.problems[&ProblemKind::SourceInUse].contains(&source));
     InterruptedRestore { store, next_store, source, dir, first, second }
 }
 
@@ -85,7 +85,7 @@ async fn assert_returning_replica_has_all_records(deleted: &str, allows_damaged:
 async fn assert_ends_without_loss(first: Node, second: Node, dir: &TempDir) {
     let mut client = connect(&first).await;
     let restored = poll(async || status(&mut client).await, |status| status.downloading.is_empty()).await;
-    assert!(restored.details.lost.is_empty() && restored.details.problems.is_empty(), "{restored:?}");
+    assert!(restored.lost.is_empty() && restored.problems.is_empty(), "{restored:?}");
 
     let stored = || {
         let segments = files_in(&dir.path().join("2/t-0"), "log").into_iter();

@@ -3,12 +3,15 @@
 //! A restore point is a consistent state that a cluster can be restored to. A pack is a backup object that
 //! contains record batches.
 
+mod access;
 mod clients;
 mod cluster;
 mod damage;
 mod downloads;
 mod drills;
 mod fallback;
+mod gaps;
+mod holds;
 mod imports;
 mod last_points;
 mod rejected_restores;

@@ -4,7 +4,8 @@
 //! the backup. A restore point is partial if some partitions were unavailable when it was created.
 
 use ottla_backup::BackupLocation;
-use ottla_backup::protocol::{BackupCall as _, ProblemKind, TenantTopicRestore, TopicRestore};
+use ottla_backup::protocol::{BackupCall as _, ProblemKind, TopicRestore};
+use ottla_backup::restore::TenantGrant;
 use ottla_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::*;
@@ -70,15 +71,15 @@ async fn a_tenant_gets_no_records_from_before_its_grant() {
     let (node, mut client) = store.start_source(&[], &["a"]).await;
     let point = next_restore_point(&mut client).await;
     let request = |granted_at| {
-        let restore = topic_restore_request("copy", Some(point));
-        TenantTopicRestore { restore, allows_damaged: false, granted_at }.into_kafka()
+        let tenant = Some(TenantGrant { prefix: "t".into(), granted_at });
+        TopicRestore { tenant, ..topic_restore_request("copy", Some(point)) }.into_kafka()
     };
 
     let too_early = client.call(&request(TimestampMs(point.0 + 1)), 0).await;
-    assert_fails(TenantTopicRestore::result_of(&too_early), "before the tenant's grant");
+    assert_fails(TopicRestore::result_of(&too_early), "before the tenant's grant");
     assert!(!has_topic(&node, "copy"));
 
-    TenantTopicRestore::result_of(&client.call(&request(point), 0).await).unwrap();
+    TopicRestore::result_of(&client.call(&request(point), 0).await).unwrap();
     assert_eq!(consume(&mut client, "copy", 0).await, "0:a");
     node.stop().await;
 }
@@ -210,9 +211,9 @@ async fn a_descendant_in_another_store_also_requires_allow_outdated() {
 
     let (node, mut client) = start(&store.restore(&[("ottla.restore.allow.outdated", "true")])).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:a");
-    assert!(status(&mut client).await.details.problems.contains_key(&ProblemKind::OutdatedAllowed));
+    assert!(status(&mut client).await.problems.contains_key(&ProblemKind::OutdatedAllowed));
 
     let (node, mut client) = start_in(node.stop().await, &store.restore(&[])).await;
-    assert!(!status(&mut client).await.details.problems.contains_key(&ProblemKind::OutdatedAllowed));
+    assert!(!status(&mut client).await.problems.contains_key(&ProblemKind::OutdatedAllowed));
     node.stop().await;
 }

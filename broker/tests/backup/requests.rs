@@ -50,10 +50,17 @@ pub async fn wait_until_restored(client: &mut Client) {
     poll(async || status(client).await, |status| status.downloading.is_empty()).await;
 }
 
-/// Builds a request to restore `t` as `new_name`, without group offsets.
+/// Builds a request to restore `t` as `new_name`, without group offsets and without a gap.
 pub fn topic_restore_request(new_name: &str, time: Option<TimestampMs>) -> TopicRestore {
     let point = RestorePointSelector { time, allows_partial: false };
-    TopicRestore { source: None, topic: "t".into(), new_name: new_name.into(), point, group_offsets: false }
+    TopicRestore {
+        topic: "t".into(),
+        new_name: new_name.into(),
+        point,
+        group_offsets: Some(false),
+        omits_offset_gap: true,
+        ..Default::default()
+    }
 }
 
 pub async fn restore_topic(client: &mut Client, request: TopicRestore) -> Result<TopicRestored, BackupError> {
@@ -88,6 +95,11 @@ pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> Strin
         for batch in batches(&data.records.unwrap().read().unwrap()).map(Result::unwrap) {
             batch.verify_crc().unwrap();
             let header = &batch.header;
+            // Only a restore's gap skips offsets, and a marker ends it.
+            if header.record_count == 0 || (header.is_control() && header.base_offset > offset + (1 << 30)) {
+                offset = header.next_offset();
+                continue;
+            }
             assert_eq!((header.base_offset, header.record_count), (offset, 1));
 
             match aborted.iter().position(|transaction| {

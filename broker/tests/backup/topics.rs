@@ -19,7 +19,7 @@ async fn a_deleted_topic_is_restored_with_its_group_offsets() {
     poll(async || committed_offset(&mut client, "t").await, |offset| *offset == -1).await;
     next_restore_point(&mut client).await;
 
-    let request = TopicRestore { group_offsets: true, ..topic_restore_request("t", None) };
+    let request = TopicRestore { group_offsets: Some(true), ..topic_restore_request("t", None) };
     assert_eq!(restore_topic(&mut client, request).await.unwrap().groups, [("g".to_owned(), true)]);
     assert_eq!(committed_offset(&mut client, "t").await, 1);
     append(&mut client, "t", &["c"]).await;
@@ -73,16 +73,18 @@ async fn share_group_offsets_are_restored_or_reported_in_a_warning() {
     next_restore_point(&mut client).await;
 
     let request =
-        |name| TopicRestore { group_offsets: true, ..topic_restore_request(name, Some(restore_point)) };
+        |name| TopicRestore { group_offsets: Some(true), ..topic_restore_request(name, Some(restore_point)) };
     assert_eq!(restore_topic(&mut client, request("t")).await.unwrap().groups, [("g".to_owned(), true)]);
     wait_until_restored(&mut client).await;
     let mut member = Member::join(&node, "m").await;
     let fetched = member.share_fetch(&[], 60_000).await;
     assert_eq!(fetched.responses[0].partitions[0].acquired_records[0].first_offset, 1);
 
+    delete_topic(&mut client, "t").await;
+    assert_fails(restore_topic(&mut client, request("t")).await, "subscribe");
     let copy = restore_topic(&mut client, request("copy")).await.unwrap();
     assert_eq!(copy.groups, [("g".to_owned(), false)]);
-    assert!(copy.details.warnings.concat().contains("offsets: 0:1"), "{copy:?}");
+    assert!(copy.warnings.concat().contains("offsets: 0:1"), "{copy:?}");
     node.stop().await;
 }
 
@@ -100,7 +102,7 @@ async fn a_transaction_that_spans_a_topic_restore_cannot_commit() {
     next_restore_point(&mut client).await;
 
     let warnings =
-        restore_topic(&mut client, topic_restore_request("t", None)).await.unwrap().details.warnings.concat();
+        restore_topic(&mut client, topic_restore_request("t", None)).await.unwrap().warnings.concat();
     assert!(warnings.contains("aborted in t-0") && warnings.contains("transaction of tx"), "{warnings}");
     end_transaction(&mut client, producer, true).await.unwrap_err();
     for topic in ["t", "other"] {

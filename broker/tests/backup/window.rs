@@ -119,7 +119,7 @@ async fn a_retention_hold_is_reported_and_can_be_changed_and_ended() {
     let later = TimestampMs(now_ms() + 3 * DAY);
     assert_fails(change_retention_hold(&mut client, Some(TimestampMs(0))).await, "has passed");
     assert_eq!(change_retention_hold(&mut client, Some(later)).await.unwrap(), ["t"]);
-    let holds = poll(async || status(&mut client).await.details.holds, |holds| holds["t"] == later).await;
+    let holds = poll(async || status(&mut client).await.holds, |holds| holds["t"] == later).await;
     assert!(holds["empty"] < later);
     assert_eq!(consume(&mut client, "t", 0).await, "0:x");
 
@@ -141,7 +141,7 @@ async fn a_retention_hold_expires_after_the_store_config_is_removed() {
     let (node, mut client) = start_in(node.stop().await, &[]).await;
     let shorten = async || change_retention_hold(&mut client, Some(TimestampMs(now_ms() + 500))).await;
     assert_eq!(poll(shorten, Result::is_ok).await.unwrap(), ["t"]);
-    poll(async || status(&mut client).await.details.holds, |holds| holds.is_empty()).await;
+    poll(async || status(&mut client).await.holds, |holds| holds.is_empty()).await;
     node.stop().await;
 }
 

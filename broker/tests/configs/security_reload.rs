@@ -130,3 +130,21 @@ async fn permissive_mode_allows_and_records_denied_operations() {
     assert_eq!(produce().await, 0);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn denied_users_lose_their_acls_until_they_are_removed() {
+    let enforced = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:ANONYMOUS";
+    let file = file(&format!("{enforced}\nottla.authorizer.denied.users=User:eve;User:ada"));
+    let node = sasl::node(&[PLAIN, (PATH, file.path().to_str().unwrap())]).await;
+    let mut admin = node.client().await;
+    admin.create_topic("orders", 1, &[]).await;
+    let creations = vec![allow_acl("User:ada", 4, "orders")];
+    admin.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await;
+
+    let mut ada = connect_authenticated(&node, "ada", "lovelace").await;
+    let mut produce = async || ada.produce("orders", 0, batch(&["a"], None)).await.error_code;
+    assert_eq!(produce().await, ottla_wire::ErrorCode::TopicAuthorizationFailed.code());
+    reload_with(&node, &file, enforced);
+    assert_eq!(produce().await, 0);
+    node.stop().await;
+}

@@ -22,10 +22,11 @@ rules:
 - apiGroups: [scheduling.k8s.io]
   resources: [priorityclasses]
   verbs: [get]
-# Detect a deleted or re-created CRD, so that topics, users and connectors are not deleted along with it.
+# Detect a deleted or re-created CRD, so that topics, users and connectors are not deleted along with it, nor dropped from the backup.
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
-  resourceNames: [kafkatopics.ottla.dev, kafkausers.ottla.dev, kafkatenants.ottla.dev, kafkaconnectors.ottla.dev]
+  resourceNames: [kafkatopics.ottla.dev, kafkausers.ottla.dev, kafkatenants.ottla.dev, kafkaconnectors.ottla.dev,
+    kafkaclusters.ottla.dev, kafkaconnects.ottla.dev, kafkaobjectstores.ottla.dev]
   verbs: [get]
 # Detect a terminating namespace, for the same reason.
 - apiGroups: [""]

@@ -103,6 +103,8 @@ pub const STORE_LOCATION: &str = "ottla.dev/store-location";
 pub const RESTORE_TARGET: &str = "ottla.dev/restore-target";
 /// Annotation of a `KafkaCluster`: digest of the Secrets' versions that the kubectl plugin has exported.
 pub const SECRETS_EXPORTED: &str = "ottla.dev/secrets-exported";
+/// The start of an annotation of a `KafkaCluster` with which `kubectl ottla` asks for a certificate.
+pub const CERTIFICATE_REQUEST_PREFIX: &str = "certificate.ottla.dev/";
 /// Annotation of a PVC adopted from Strimzi or Bitnami: the name that the operator would have given it.
 pub const ADOPTED_AS: &str = "ottla.dev/adopted-as";
 /// Annotation of a Service or Secret of an old cluster: the `KafkaCluster` that may maintain it.

@@ -23,6 +23,7 @@ pub const OPERATOR_OWNED_KEYS: &[(&str, &str)] = &[
     ("config.providers", "only the provider for environment variables is supported"),
     (AUTHORIZER_CLASS, "set spec.authorization"),
     ("ottla.security.config.path", "the security settings file is generated from the spec"),
+    ("ottla.authorizer.denied.users", "add deny rules to a KafkaUser"),
     ("ottla.authorizer.trial.enable", "set spec.security.target"),
     ("ottla.sasl.plain.scram.credentials", "add plain to spec.listeners[].authentication.mechanisms"),
     ("ottla.partition.limits", "set spec.limits of a KafkaTenant"),

@@ -126,9 +126,15 @@ pub struct TopicRestoreSpec {
     #[schemars(regex(pattern = CLUSTER_ID), length(max = 64))]
     pub cluster_id: Option<String>,
 
-    /// Also restores the committed offsets of the consumer groups and share groups that have no members now.
-    #[serde(default)]
-    pub group_offsets: bool,
+    /// Whether to restore the committed offsets of the topic's groups. Default: only under the topic's own
+    /// name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group_offsets: Option<bool>,
+
+    /// With `false`, new records follow the restored ones directly, even if they reuse the offsets of lost
+    /// records. Default: `true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offset_gap: Option<bool>,
 
     /// Also accepts a point in which partitions are behind. Its transactions can be incomplete.
     #[serde(default)]

@@ -216,6 +216,12 @@ impl Catalog {
         self.topics.keys().map(String::as_str)
     }
 
+    /// The last point that has a topic which no longer exists.
+    pub(crate) fn last_point_of_deleted(&self, name: &str) -> Option<PointId> {
+        let deleted = self.deleted.iter().rfind(|topic| topic.name == name);
+        deleted.filter(|_| !self.topics.contains_key(name)).map(|topic| topic.last_point)
+    }
+
     /// The metadata records that a restore applies.
     pub(crate) fn metadata_records(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.records.iter().filter(|record| *record != NEEDS_ACL_CHECK)

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use ottla_log::{LeaderEpoch, Offset, TimestampMs};
+use ottla_log::{GAP_BATCH_OFFSETS, LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::batch::{Batch, crc32c};
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +79,9 @@ impl Extent {
         let header = &batch.header;
         let base = Offset(header.base_offset);
         let producer_id = header.producer_id;
-        let has_all_records = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
+        let offsets = i64::from(header.last_offset_delta) + 1;
+        // The gap after a restore never had records.
+        let has_all_records = i64::from(header.record_count) == offsets || offsets == GAP_BATCH_OFFSETS;
 
         self.is_compacted |= base != self.offsets.end || !has_all_records;
         self.offsets.end = Offset(header.next_offset());

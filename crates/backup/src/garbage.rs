@@ -57,6 +57,7 @@ enum Phase {
     ImportNotes { after: PackId },
     // The objects that record clock jumps and gaps between points.
     Steps { kind: StepKind, from: u64 },
+    Definitions,
     ReadCursor,
     Packs { after: PackId, pages: u32 },
     DeleteCursor,
@@ -92,6 +93,10 @@ impl GarbageCollection {
             Phase::Points { after } => self.delete_points(after).await?,
             Phase::ImportNotes { after } => self.delete_import_notes(after).await?,
             Phase::Steps { kind, from } => self.delete_jumps_or_gaps(kind, from).await?,
+            Phase::Definitions => {
+                self.delete(&self.repository.expired_definitions(self.oldest).await?).await?;
+                Phase::ReadCursor
+            }
             Phase::ReadCursor => self.read_cursor().await?,
             Phase::Packs { after, pages } => self.delete_packs(after, pages).await?,
             Phase::DeleteCursor => {
@@ -188,7 +193,7 @@ impl GarbageCollection {
         Ok(match (page.continues_after(), kind) {
             (Some(last), _) => Phase::Steps { kind, from: last.to.sequence + 1 },
             (None, StepKind::Jump) => Phase::Steps { kind: StepKind::Gap, from: 0 },
-            (None, StepKind::Gap) => Phase::ReadCursor,
+            (None, StepKind::Gap) => Phase::Definitions,
         })
     }
 

@@ -23,6 +23,7 @@ const MAX_FALLBACK_MS: i64 = 60_000;
 
 /// Which point to restore.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RestorePointSelector {
     /// The last point up to this time. The default is the newest.
     pub time: Option<TimestampMs>,
@@ -150,11 +151,7 @@ impl Repository {
 
         let mut candidate = self.newest_catalog().await?;
         let mut next_time = now;
-        let deleted = candidate
-            .deleted
-            .iter()
-            .rfind(|topic| topic.name == name && !candidate.topics.contains_key(name));
-        if let Some(last) = deleted.map(|topic| topic.last_point) {
+        if let Some(last) = candidate.last_point_of_deleted(name) {
             drop(candidate);
             candidate = self.retained_state(last).await?;
             next_time = self.time_of(last.sequence.saturating_add(1)).await?.unwrap_or(now);

@@ -6,6 +6,7 @@
 //!   point ([`Point`]).
 //! - A [`Catalog`] is the state after applying all points so far. The [`Repository`] stores these objects.
 //! - [`garbage`] deletes expired objects, and the [`audit`] finds missing ones. Both work page by page.
+//! - The [`definition`] has what a restore needs besides the points, such as Kubernetes resources.
 //! - The [`import`] writes such a backup of another Kafka cluster, which it reads as a client.
 //! - [`restore`] turns a catalog into a plan, and downloads it into logs.
 //!
@@ -16,6 +17,7 @@ mod catalog;
 mod codec;
 pub mod coordinator;
 mod damage_record;
+pub mod definition;
 mod error;
 mod extent;
 pub mod garbage;
@@ -26,6 +28,7 @@ mod listing;
 mod metadata;
 mod naming;
 mod pack_writer;
+pub mod protections;
 pub mod protocol;
 mod repository;
 pub mod restore;
@@ -43,5 +46,6 @@ pub use damage_record::DamageRecord;
 pub use error::{BackupError, RESTORE_FAILURE_PREFIX};
 pub use extent::{Extent, PackId};
 pub use history::{RestorePointSelector, SelectedRestorePoint};
+pub use naming::NamedBackup;
 pub use repository::{BackupLocation, Repository, Spawner};
 pub use timeline::TimeStep;

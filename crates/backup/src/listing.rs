@@ -22,7 +22,7 @@ pub(crate) struct ListingPage<T> {
     pub(crate) has_more: bool,
 }
 
-impl<T: Copy> ListingPage<T> {
+impl<T: Clone> ListingPage<T> {
     /// Ends the listing before the first object that matches.
     pub(crate) fn end_at(&mut self, is_end: impl Fn(&T) -> bool) {
         if let Some(count) = self.items.iter().position(is_end) {
@@ -33,7 +33,7 @@ impl<T: Copy> ListingPage<T> {
 
     /// The last object, if another page follows.
     pub(crate) fn continues_after(&self) -> Option<T> {
-        self.items.last().copied().filter(|_| self.has_more)
+        self.items.last().filter(|_| self.has_more).cloned()
     }
 }
 

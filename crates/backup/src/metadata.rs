@@ -14,10 +14,10 @@ pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
 /// This topic is not backed up: each restore point stores the outcome of the open transactions instead.
 pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// The names of an ACL's codes, from 0.
-const RESOURCE_TYPES: &str = "? ? Topic Group Cluster TransactionalId DelegationToken User";
-const OPERATIONS: &str = "? ? All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
-                          AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
+/// Whether the topic has the state of consumer groups or share groups.
+pub(crate) fn is_group_topic(name: &str) -> bool {
+    [OFFSETS_TOPIC, SHARE_STATE_TOPIC].contains(&name)
+}
 
 /// Adds to a restore point the metadata changes since `catalog`, the state at the previous point.
 pub(crate) fn record_changes(
@@ -89,33 +89,4 @@ fn is_derived(record: &MetadataRecord, image: &MetadataImage) -> bool {
 pub fn decode_record(encoded: &[u8]) -> Result<MetadataRecord, BackupError> {
     let record = MetadataRecord::decode(Bytes::copy_from_slice(encoded)).ok().filter(is_backed_up);
     record.ok_or_else(|| BackupError::damaged("a metadata record cannot be decoded"))
-}
-
-/// Describes the access that `restored` grants and `newest` does not.
-pub(crate) fn revoked_since(restored: &Catalog, newest: &Catalog) -> BTreeSet<String> {
-    const DENY: i8 = 2;
-    let removed = restored.records.difference(&newest.records).map(|record| (true, record));
-    let added = newest.records.difference(&restored.records).map(|record| (false, record));
-
-    let describe = |(is_removed, encoded): (bool, &Vec<u8>)| match decode_record(encoded).ok()? {
-        MetadataRecord::AccessControlEntry(acl) if is_removed != (acl.permission_type == DENY) => {
-            let name = |names: &'static str, code: i8| {
-                names.split(' ').nth(code.unsigned_abs().into()).unwrap_or("?")
-            };
-            let kind = name(RESOURCE_TYPES, acl.resource_type);
-            let operation = name(OPERATIONS, acl.operation);
-            let change = if is_removed { "Allow removed" } else { "Deny added" };
-            Some(format!(
-                "access of {} to {} ({kind}, {operation}, {change})",
-                acl.principal, acl.resource_name
-            ))
-        }
-        MetadataRecord::UserScramCredential(user) if is_removed => Some(format!("password of {}", user.name)),
-        MetadataRecord::DelegationToken(token) if is_removed => {
-            Some(format!("delegation token of {}", token.owner))
-        }
-        _ => None,
-    };
-
-    removed.chain(added).filter_map(describe).collect()
 }

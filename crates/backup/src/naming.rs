@@ -1,45 +1,73 @@
-//! Labels backups with their cluster's name, so that a cluster that was recreated empty can detect its
+//! Labels backups with their cluster's name, so that a cluster that was created again can find its
 //! predecessor's backup.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::codec::encode;
 use crate::error::BackupError;
-use crate::protocol::EarlierBackup;
-use crate::repository::Repository;
+use crate::repository::{BackupLocation, Repository};
 
 /// A key's last part must fit into a file name.
 const MAX_NAME_BYTES: usize = 160;
 
+/// A backup in a location.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedBackup {
+    /// The cluster that wrote it.
+    pub cluster_id: String,
+    /// `NAMESPACE.CLUSTER`, if an operator has named it.
+    pub name: Option<String>,
+    /// Whether a cluster that was restored from it has a backup here too.
+    pub is_superseded: bool,
+}
+
 impl Repository {
-    /// Stores this backup's name, and returns the other backups in its location that have the same name or no
-    /// name. The list is empty for a restored cluster.
+    /// Stores this backup's name.
     ///
     /// # Errors
-    /// The name is invalid, this backup has no restore point yet, or the store failed.
-    pub async fn record_name(&self, name: &str) -> Result<Vec<EarlierBackup>, BackupError> {
+    /// The name is invalid, or the store failed.
+    pub async fn record_name(&self, name: &str) -> Result<(), BackupError> {
         check_name(name)?;
-        let is_restored = self.parent().await?.is_some();
-
         // The names are part of the keys, so that one listing returns the names of all clusters.
-        let directory = format!("{}backups/names/", self.location.prefix);
-        let entries = BTreeSet::from_iter(self.location.list_names(&directory).await?);
-        let own_entry = format!("{}.{name}", self.cluster_id);
-        if !entries.contains(&own_entry) {
-            self.write(&format!("{directory}{own_entry}"), encode(&())).await?;
+        let key = format!("{}{}.{name}", self.location.names_directory(), self.cluster_id);
+        if self.store().stat(&key).await?.is_none() {
+            self.write(&key, encode(&())).await?;
         }
-        if is_restored {
-            return Ok(Vec::new());
+        Ok(())
+    }
+}
+
+impl BackupLocation {
+    /// The backups for which `is_wanted` accepts the name.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn named_backups(
+        &self,
+        is_wanted: impl Fn(Option<&str>) -> bool,
+    ) -> Result<Vec<NamedBackup>, BackupError> {
+        let entries = self.list_names(&self.names_directory()).await?;
+        let names: BTreeMap<&str, &str> = entries.iter().filter_map(|entry| entry.split_once('.')).collect();
+
+        let mut backups = Vec::new();
+        let mut parents = BTreeSet::new();
+        for cluster_id in self.clusters().await? {
+            let name = names.get(cluster_id.as_str()).copied();
+            if is_wanted(name) {
+                match self.repository(&cluster_id).parent().await {
+                    Err(BackupError::Damaged(_)) => {}
+                    parent => parents.extend(parent?),
+                }
+                backups.push(NamedBackup { cluster_id, name: name.map(str::to_owned), is_superseded: false });
+            }
         }
 
-        let clusters = self.location.clusters().await?;
-        let named_clusters: BTreeSet<&str> =
-            entries.iter().filter_map(|entry| Some(entry.split_once('.')?.0)).collect();
-        let others = clusters.into_iter().filter(|id| *id != self.cluster_id);
-        Ok(others
-            .map(|id| EarlierBackup { is_named: entries.contains(&format!("{id}.{name}")), cluster_id: id })
-            .filter(|backup| backup.is_named || !named_clusters.contains(backup.cluster_id.as_str()))
-            .collect())
+        backups.iter_mut().for_each(|backup| backup.is_superseded = parents.contains(&backup.cluster_id));
+        Ok(backups)
+    }
+
+    fn names_directory(&self) -> String {
+        format!("{}backups/names/", self.prefix)
     }
 }
 

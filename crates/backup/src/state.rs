@@ -31,6 +31,18 @@ pub const HOLD_UNTIL: &str = "hold.until";
 pub const HOLD_EPOCH: &str = "hold.epoch";
 /// Cluster key: access that was revoked after the restore point, one entry per line.
 pub const REVOKED: &str = "revoked";
+/// Cluster key: the time as of which passwords and ACLs were restored.
+pub const ACCESS_TIME: &str = "access.time";
+/// Cluster key `revoked.certificate.<subject>`: an entry of the backup's revocation list, as the time before
+/// which the certificates were issued and their expiry. The operator adds it to the cluster's list.
+const REVOKED_CERTIFICATE: &str = "revoked.certificate.";
+/// Cluster key: the name of a cluster that has never served, and has yet to look for a backup of that name.
+pub const UNCHECKED_NAME: &str = "unchecked.name";
+/// Cluster key: the cluster has been allowed to start empty.
+pub const STARTED_EMPTY: &str = "started.empty";
+/// Cluster key `held.<broker ID>`: the broker's epoch, and the [`HoldReason`] and the message with which it
+/// does not serve yet.
+const HELD: &str = "held.";
 /// Cluster key `requested.<broker ID>`: the broker's epoch, and what it is configured to restore.
 pub const REQUESTED: &str = "requested.";
 /// Cluster key `stored.<plan ID>`: the plan is still in the store.
@@ -52,6 +64,17 @@ pub struct StateEntry {
     resource: String,
     key: String,
     value: Option<String>,
+}
+
+/// Why a new cluster does not serve yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum HoldReason {
+    /// Its settings protect the records less than those of the backup's cluster.
+    WeakerSettings,
+    /// Its store has a backup with its name.
+    BackupExists,
+    /// Its store has not answered whether it has such a backup.
+    StoreUnanswered,
 }
 
 /// Identifies a restore plan.
@@ -276,6 +299,66 @@ fn lost_ranges_of_topic(image: &MetadataImage, topic: &str, topic_id: Uuid) -> V
 /// The time of the point that the cluster was restored to.
 pub fn restored_point(image: &MetadataImage) -> Option<TimestampMs> {
     get(image, CLUSTER, POINT).map(TimestampMs)
+}
+
+/// The time as of which a restored cluster got its passwords and ACLs. Release 0.3.0 took them from the point.
+pub fn access_time(image: &MetadataImage) -> Option<TimestampMs> {
+    let point = restored_point(image)?;
+    Some(get(image, CLUSTER, ACCESS_TIME).map_or(point, TimestampMs))
+}
+
+/// The revoked certificates in the backup that the cluster is restored from, by subject.
+pub fn revoked_certificates(image: &MetadataImage) -> BTreeMap<String, (i64, i64)> {
+    let parse = |(subject, value): (&str, &str)| {
+        let (issued_before, expires) = value.split_once(' ')?;
+        Some((subject.to_owned(), (issued_before.parse().ok()?, expires.parse().ok()?)))
+    };
+    with_prefix(image, CLUSTER, REVOKED_CERTIFICATE).into_iter().filter_map(parse).collect()
+}
+
+/// The entries that publish those certificates.
+pub fn revoked_certificate_entries(revocations: &BTreeMap<String, (i64, i64)>) -> Vec<StateEntry> {
+    let entry = |(subject, (issued_before, expires)): (&String, &(i64, i64))| {
+        StateEntry::set(
+            CLUSTER,
+            &format!("{REVOKED_CERTIFICATE}{subject}"),
+            &format!("{issued_before} {expires}"),
+        )
+    };
+    revocations.iter().map(entry).collect()
+}
+
+/// The entries that remove what only a cluster needs that does not serve yet.
+pub fn obsolete_after_restore(image: &MetadataImage) -> Vec<StateEntry> {
+    let keys = values(image, CLUSTER).into_iter().flat_map(BTreeMap::keys);
+    let obsolete =
+        keys.filter(|key| [REVOKED_CERTIFICATE, UNCHECKED_NAME].iter().any(|it| key.starts_with(it)));
+    obsolete.map(|key| StateEntry::remove(CLUSTER, key)).collect()
+}
+
+/// Whether the cluster has neither served nor begun a restore, because it has to look for a backup first.
+pub fn has_never_served(image: &MetadataImage) -> bool {
+    values(image, CLUSTER)
+        .is_some_and(|values| values.contains_key(UNCHECKED_NAME) && !values.contains_key(PLAN))
+}
+
+/// The entry that publishes why a broker does not serve yet, or that nothing holds it any more.
+pub fn hold_entry(image: &MetadataImage, broker: i32, hold: Option<&(HoldReason, String)>) -> StateEntry {
+    let key = format!("{HELD}{broker}");
+    let Some((reason, message)) = hold else { return StateEntry::remove(CLUSTER, &key) };
+
+    let epoch = image.broker(broker).map_or(-1, |registration| registration.epoch);
+    StateEntry::set(CLUSTER, &key, &serde_json::json!([epoch, reason, format!("{message:.4000}")]))
+}
+
+/// Why one of the running brokers does not serve yet.
+pub fn hold(image: &MetadataImage) -> Option<(HoldReason, String)> {
+    let parse = |(broker, json): (&str, &str)| {
+        let (epoch, reason, message): (i64, HoldReason, String) = serde_json::from_str(json).ok()?;
+        (image.active_broker(broker.parse().ok()?)?.epoch == epoch).then_some((reason, message))
+    };
+    let has_started = values(image, CLUSTER)?.keys().any(|key| [PLAN, STARTED_EMPTY].contains(&&**key));
+    with_prefix(image, CLUSTER, HELD).into_iter().filter_map(parse).min().filter(|_| !has_started)
 }
 
 /// The broker that creates restore points and finishes restores. If two brokers assume this role at once,

@@ -120,4 +120,6 @@ pub struct TopicFacts {
     pub partitions: usize,
     /// Whether its `cleanup.policy` is only `compact`.
     pub is_compacted: bool,
+    /// Whether it comes from a backup.
+    pub is_restored: bool,
 }

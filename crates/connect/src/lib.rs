@@ -28,7 +28,7 @@ mod workers;
 
 pub use controller::run;
 pub use host::{Host, Settings};
-pub use old_workers::find_old_workers;
+pub use old_workers::{find_old_workers, usernames_of};
 pub use overview::Overview;
 
 #[cfg(test)]

@@ -61,7 +61,11 @@ fn mark_anchor_holders(holders: &BTreeSet<Vec<&str>>, documents: &mut [Document]
     }
 }
 
-fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+/// The text of a file in UTF-8 or UTF-16.
+///
+/// # Errors
+/// It has another encoding, or exceeds a limit.
+pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     if bytes.len() > MAX_INPUT_BYTES {
         return Err("larger than 32 MiB: split it into several files");
     }

@@ -35,7 +35,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use document::Document;
-pub use input::{Input, MAX_INPUT_BYTES};
+pub use input::{Input, MAX_INPUT_BYTES, decode as decode_text};
 pub use report::{Finding, Outcome};
 
 /// Settings that the input files do not contain.

@@ -13,9 +13,10 @@ use ottla_api::conditions::{self, ConditionType};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::export::command::Export;
+use super::export::Export;
 use super::kubectl::Kubectl;
 use super::restore::command::RestoreCluster;
+use super::restore::connectors::ResumeConnectors;
 use super::tunnel::Tunnel;
 
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -62,8 +63,10 @@ pub struct HoldOptions {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum RestoreCommand {
-    /// Re-create a cluster from its export, after checking the objects that are already in the namespace
-    Cluster(RestoreCluster),
+    /// Re-create a cluster with its resources and Secrets from its backup
+    Cluster(Box<RestoreCluster>),
+    /// Start the Kafka Connect workers of a restored cluster, which are held until then
+    Connectors(ResumeConnectors),
     /// Restore one topic, also a deleted one
     Topic(RestoreTopic),
 }
@@ -81,9 +84,15 @@ pub struct RestoreTopic {
     /// Use the backup of another cluster, such as the one that this cluster was restored from
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
-    /// Also restore the committed offsets of consumer groups and share groups that have no members now
+    /// Restore the committed offsets of the topic's groups, also under a new name
     #[arg(long)]
     group_offsets: bool,
+    /// Do not restore those offsets
+    #[arg(long, conflicts_with = "group_offsets")]
+    no_group_offsets: bool,
+    /// Let new records follow the restored ones directly, even if they reuse the offsets of lost records
+    #[arg(long)]
+    no_offset_gap: bool,
     /// Also use a point in which partitions are behind. Its transactions can be incomplete
     #[arg(long)]
     allow_partial: bool,
@@ -97,15 +106,19 @@ pub struct RestoreTopic {
 
 impl RestoreTopic {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-        let Self { topic, new_name, time, cluster_id, group_offsets, allow_partial, allow_damaged, wait } =
-            self;
-        let values =
-            [("topic", Some(topic)), ("new-name", new_name), ("time", time), ("cluster-id", cluster_id)];
+        let values = [
+            ("topic", Some(self.topic)),
+            ("new-name", self.new_name),
+            ("time", self.time),
+            ("cluster-id", self.cluster_id),
+        ];
         let flags = [
-            ("--group-offsets", group_offsets),
-            ("--allow-partial", allow_partial),
-            ("--allow-damaged", allow_damaged),
-            ("--wait", wait),
+            ("--group-offsets", self.group_offsets),
+            ("--no-group-offsets", self.no_group_offsets),
+            ("--no-offset-gap", self.no_offset_gap),
+            ("--allow-partial", self.allow_partial),
+            ("--allow-damaged", self.allow_damaged),
+            ("--wait", self.wait),
         ];
 
         let has_store = cluster.status.backup.is_some()

@@ -16,7 +16,7 @@ use super::cluster::Cluster;
 use super::kubectl::Kubectl;
 
 /// Followed by the ID of a request.
-const ANNOTATION_PREFIX: &str = "certificate.ottla.dev/";
+const ANNOTATION_PREFIX: &str = ottla_api::names::CERTIFICATE_REQUEST_PREFIX;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

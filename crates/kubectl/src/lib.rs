@@ -11,12 +11,11 @@ mod connect;
 mod connect_resources;
 mod convert;
 mod credentials;
-pub mod export;
+mod export;
 mod groups;
 mod held_topics;
 mod kubectl;
 mod lenient;
-mod object;
 mod records;
 pub mod restore;
 mod rollout;
@@ -30,6 +29,8 @@ mod why;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+
+use ottla_definition::object;
 
 use backup::RestoreCommand;
 use cluster::Cluster;
@@ -81,7 +82,7 @@ enum Command {
     /// Check backups, take restore points, change retention holds, and export what a restore needs
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Restore a cluster or a topic from the backup
+    /// Restore a cluster or a topic from the backup, and resume restored connectors
     #[command(subcommand)]
     Restore(RestoreCommand),
     /// Take over a running Strimzi or Bitnami cluster, or give it back
@@ -111,7 +112,7 @@ fn run_command(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Adopt(args) => return args.run(&kubectl, kafka.as_deref()),
         Command::Connector(args) => return args.run(&kubectl),
         Command::Convert(args) => return args.run(kafka, kubectl.namespace),
-        Command::Restore(RestoreCommand::Cluster(args)) => return args.run(&kubectl, kafka.as_deref()),
+        Command::Restore(RestoreCommand::Cluster(args)) => return args.run(kubectl, kafka.as_deref()),
         _ => {}
     }
 
@@ -134,7 +135,7 @@ fn run_command(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
 
     match command {
         Command::Status => status::show(&kubectl, &cluster),
-        Command::Manifests => export::command::print_manifests(&kubectl, &cluster),
+        Command::Manifests => export::print_manifests(&kubectl, &cluster),
         Command::Why => why::show(&kubectl, &cluster),
         Command::Topics => topics::list(&kubectl, &cluster),
         Command::Groups => groups::list(&kubectl, &cluster),
@@ -151,6 +152,7 @@ fn run_command(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Bundle(args) => args.run(&kubectl, &cluster),
         Command::Backup(args) => args.run(&kubectl, &cluster),
         Command::Restore(RestoreCommand::Topic(args)) => args.run(&kubectl, &cluster),
+        Command::Restore(RestoreCommand::Connectors(args)) => args.run(&kubectl, &cluster),
         Command::Adopt(_)
         | Command::Connector(_)
         | Command::Convert(_)

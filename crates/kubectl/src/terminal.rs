@@ -19,7 +19,8 @@ pub fn print_line(line: impl AsRef<str>) {
     let _ = try_print_line(line.as_ref());
 }
 
-fn escape_control_characters(text: &str) -> String {
+/// Keeps line breaks and tabs.
+pub fn escape_control_characters(text: &str) -> String {
     let escape = |character: char| match character {
         '\n' | '\t' => character.to_string(),
         _ if character.is_control() => character.escape_default().to_string(),

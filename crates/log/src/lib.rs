@@ -17,6 +17,7 @@ pub mod cleaner;
 pub mod compression;
 pub mod config;
 pub mod disk;
+mod empty_batch;
 mod epochs;
 mod error;
 mod index;
@@ -37,6 +38,7 @@ mod validate;
 pub mod verify;
 
 pub use config::{CompressionLevels, CompressionType, LogConfig, TieringConfig};
+pub use empty_batch::{GAP_BATCH_OFFSETS, empty_batch};
 pub use epochs::EpochStart;
 pub use error::{AppendError, LogError, ReadError, RecordError};
 pub use log::{

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
-use ottla_client::admin::{AccessReport, fingerprint};
+use ottla_client::admin::{AccessReport, RevocationList, fingerprint};
 use ottla_common::clock;
 use ottla_config::{Config, ConfigError, ConfigErrors, ListenerName};
 use ottla_wire::Str;
@@ -197,6 +197,11 @@ impl SecurityState {
     #[inline]
     pub fn authorizer(&self) -> Guard<Option<Arc<Authorizer>>> {
         self.authorizer.load()
+    }
+
+    /// The revoked certificates. It waits for a reload in progress.
+    pub fn revocations(&self) -> Arc<RevocationList> {
+        Arc::clone(&self.sources.lock().revocations.subscribe().borrow())
     }
 
     /// Reports the settings in effect and the violations seen in permissive mode.

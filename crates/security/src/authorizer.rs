@@ -19,6 +19,8 @@ use super::{Operation, Principal, Resource, ResourceType, ViolationLog};
 #[doc(alias = "StandardAuthorizer")]
 pub struct Authorizer {
     super_users: HashSet<Principal>,
+    /// `ottla.authorizer.denied.users`.
+    denied_users: HashSet<Principal>,
     /// `allow.everyone.if.no.acl.found`.
     allows_without_acls: bool,
     acl_cache: ArcSwap<AclCache>,
@@ -46,6 +48,7 @@ impl Authorizer {
     pub fn new(super_users: impl IntoIterator<Item = Principal>, allows_without_acls: bool) -> Self {
         Self {
             super_users: super_users.into_iter().collect(),
+            denied_users: HashSet::new(),
             allows_without_acls,
             acl_cache: ArcSwap::default(),
             violations: None,
@@ -59,7 +62,8 @@ impl Authorizer {
         settings.super_users.iter().for_each(|user| warn_if_not_canonical(user, "super.users"));
         let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
         let violations = settings.is_permissive.then(|| Arc::clone(violations));
-        Self { violations, ..Self::new(super_users, settings.allows_without_acls) }
+        let denied_users = settings.denied_users.iter().filter_map(|user| Principal::parse(user)).collect();
+        Self { violations, denied_users, ..Self::new(super_users, settings.allows_without_acls) }
     }
 
     /// The index of this image's ACLs. The first call after a change rebuilds it.
@@ -118,6 +122,9 @@ impl Authorizer {
         if self.is_super_user(client.principal) {
             return MatchingRule::SuperUser;
         }
+        if self.denied_users.contains(client.principal) {
+            return MatchingRule::DeniedUser;
+        }
 
         match acls.deciding_entry(client.principal, client.address, operation, resource) {
             Some(entry) => MatchingRule::Acl(entry),
@@ -171,6 +178,7 @@ impl Authorizer {
         // Permissive mode records the denial later, when the client accesses a specific resource.
         self.violations.is_some()
             || self.find_rule(&cache.acls, client, operation, placeholder).allows()
-            || cache.acls.allows_any_resource(client.principal, client.address, operation, kind)
+            || (!self.denied_users.contains(client.principal)
+                && cache.acls.allows_any_resource(client.principal, client.address, operation, kind))
     }
 }

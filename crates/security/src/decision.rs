@@ -33,6 +33,7 @@ pub enum Purpose {
 /// Why an action is allowed or denied.
 pub(super) enum MatchingRule<'a> {
     SuperUser,
+    DeniedUser,
     NotLoaded,
     Acl(&'a Entry),
     /// No ACL matches the request.
@@ -45,7 +46,7 @@ impl MatchingRule<'_> {
     pub(super) fn allows(&self) -> bool {
         match self {
             Self::SuperUser => true,
-            Self::NotLoaded => false,
+            Self::DeniedUser | Self::NotLoaded => false,
             Self::Acl(entry) => entry.allows(),
             Self::NoAcl { allows } => *allows,
         }
@@ -57,6 +58,7 @@ impl fmt::Display for MatchingRule<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SuperUser => f.write_str("SuperUser"),
+            Self::DeniedUser => f.write_str("DeniedUser"),
             Self::NotLoaded => f.write_str("AclsNotLoaded"),
             Self::Acl(entry) => write!(f, "MatchingAcl(acl={entry})"),
             Self::NoAcl { allows } => f.write_str(if *allows { "DefaultAllow" } else { "DefaultDeny" }),

@@ -14,14 +14,18 @@ pub const SHARE_INITIAL_START: u32 = 20_309;
 /// In BrokerHeartbeat: the broker's stalled log directories, and the controller's confirmation.
 pub const STALLED_DIRECTORIES: u32 = 20_310;
 
-/// In DescribeCluster: a backup request or its response.
+/// In DescribeCluster: a backup request between nodes or its response. Release 0.3.0 sends all backup
+/// requests here.
 pub const BACKUP_MESSAGE: u32 = 20_311;
 
-/// In a DescribeCluster response: optional details of a backup response.
+/// In a DescribeCluster response to release 0.3.0: the details of a backup response.
 pub const BACKUP_DETAILS: u32 = 20_312;
 
-/// In a DescribeCluster response: the problems in a backup status that release 0.2.0 cannot decode.
+/// In a DescribeCluster response to release 0.3.0: further problems in a backup status.
 pub const BACKUP_PROBLEMS: u32 = 20_313;
+
+/// In DescribeCluster: a backup request or its response, in JSON.
+pub const BACKUP_JSON: u32 = 20_314;
 
 /// In BrokerHeartbeat: the `min.insync.replicas` in the broker's file.
 pub const STATIC_MIN_ISR: u32 = 20_320;

@@ -55,7 +55,8 @@ pub fn health(
         window,
         problem: restore_point_problem(coordinator, window.map(|(_, newest)| newest), interval, now),
         maintenance_problem: coordinator.and_then(maintenance_problem).or(unconfirmed_problem),
-        reports_maintenance: coordinator.is_some_and(|report| report.details.is_enabled),
+        reports_maintenance: coordinator.is_some_and(|report| report.is_enabled),
+        definition: coordinator.and_then(|report| report.definition.clone()),
         restore: restore(reports),
         download_problem: reports
             .iter()
@@ -67,7 +68,7 @@ pub fn health(
 
 /// One message for each kind of warning that no condition reports.
 fn warnings(reports: &[BackupStatus]) -> Vec<String> {
-    let mut by_kind: BTreeMap<_, _> = reports.iter().flat_map(|report| &report.details.problems).collect();
+    let mut by_kind: BTreeMap<_, _> = reports.iter().flat_map(|report| &report.problems).collect();
     by_kind
         .retain(|kind, _| kind.is_warning() && MAINTENANCE_REASONS.iter().all(|(other, _)| other != *kind));
     by_kind.into_values().map(truncate_message).collect()
@@ -81,7 +82,7 @@ fn restore_point_problem(
     interval: Duration,
     now: Timestamp,
 ) -> Option<Problem> {
-    let reported_message = |kind: ProblemKind| coordinator?.details.problems.get(&kind).map(truncate_message);
+    let reported_message = |kind: ProblemKind| coordinator?.problems.get(&kind).map(truncate_message);
     let error = coordinator.and_then(|report| report.problem.as_ref());
     let failure = error.map(|error| ("BackupFailing", truncate_message(error)));
     match error {
@@ -119,7 +120,7 @@ fn restore_point_problem(
 
 /// The most urgent reason, with the messages of all problems.
 fn maintenance_problem(coordinator: &BackupStatus) -> Option<Problem> {
-    let problems = &coordinator.details.problems;
+    let problems = &coordinator.problems;
     let (reasons, messages): (Vec<_>, Vec<_>) = MAINTENANCE_REASONS
         .into_iter()
         .filter_map(|(kind, reason)| Some((reason, truncate_message(problems.get(&kind)?))))
@@ -132,7 +133,7 @@ fn restore(reports: &[BackupStatus]) -> RestoreStatus {
     let topics = reports.iter().map(|report| report.downloading.len()).max().unwrap_or_default();
 
     // Brokers of an earlier release report neither lost offset ranges nor retention holds.
-    let lost = LostRange::merged(reports.iter().flat_map(|report| &report.details.lost).cloned().collect());
+    let lost = LostRange::merged(reports.iter().flat_map(|report| &report.lost).cloned().collect());
     let lengths = lost.iter().map(|range| range.offsets.end.0.saturating_sub(range.offsets.start.0));
     let holds = retention_holds(reports);
 
@@ -159,7 +160,7 @@ fn restore(reports: &[BackupStatus]) -> RestoreStatus {
 
 /// The retention holds of all topics, sorted by expiry.
 fn retention_holds(reports: &[BackupStatus]) -> Vec<RetentionHoldStatus> {
-    let by_topic: BTreeMap<_, _> = reports.iter().flat_map(|report| &report.details.holds).collect();
+    let by_topic: BTreeMap<_, _> = reports.iter().flat_map(|report| &report.holds).collect();
     let mut holds: Vec<_> = by_topic.into_iter().collect();
     holds.sort_by_key(|(_, until)| **until);
 
@@ -243,8 +244,8 @@ mod tests {
     fn coordinator_with(problems: &[ProblemKind]) -> BackupStatus {
         let newest_point = time::parse(POINT).ok();
         let mut report = BackupStatus { is_coordinator: true, newest_point, ..Default::default() };
-        report.details.is_enabled = true;
-        report.details.problems = problems.iter().map(|kind| (*kind, format!("{kind:?}"))).collect();
+        report.is_enabled = true;
+        report.problems = problems.iter().map(|kind| (*kind, format!("{kind:?}"))).collect();
         report
     }
 
@@ -312,13 +313,10 @@ mod tests {
         for partition in 0..150 {
             let mut lost = LostRange { topic: "t".to_owned(), partition, offsets: Default::default() };
             lost.offsets.end.0 = 2;
-            report.details.lost.push(lost);
-            report
-                .details
-                .holds
-                .insert(format!("t{partition}"), time::parse("2026-12-02T09:30:00Z").unwrap());
+            report.lost.push(lost);
+            report.holds.insert(format!("t{partition}"), time::parse("2026-12-02T09:30:00Z").unwrap());
         }
-        report.details.holds.insert("z".to_owned(), time::parse(POINT).unwrap());
+        report.holds.insert("z".to_owned(), time::parse(POINT).unwrap());
 
         let status = restore(&[BackupStatus::default(), report.clone(), report]);
         assert_eq!((status.lost_offsets, status.lost.len()), (Some(300), 100));

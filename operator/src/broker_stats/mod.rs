@@ -17,7 +17,6 @@ use hanging::HangingDetector;
 use ottla_api::{
     KafkaCluster,
     cluster::{BackupSpec, RestoreStatus, Role},
-    export::STARTED_EMPTY,
     names,
 };
 use ottla_client::admin::{ActivityReport, AdminClient, AdminError, LateTransaction, TieringReport};
@@ -48,7 +47,6 @@ struct PolledCluster {
     backup_interval: Option<Duration>,
     /// `None` until the backup has a restore point.
     backup_location: Option<String>,
-    warns_of_earlier_backup: bool,
     restore: RestoreStatus,
     /// The time over which the load is averaged; `None` if balancing is off.
     load_window: Option<Duration>,
@@ -84,10 +82,7 @@ async fn stats_loop(context: &Context) {
                 if let Some(location) = &cluster.backup_location
                     && !cluster.brokers.is_empty()
                 {
-                    state
-                        .backup_naming
-                        .poll(&cluster.key, location, cluster.warns_of_earlier_backup, context)
-                        .await;
+                    state.backup_naming.poll(&cluster.key, location, context).await;
                 }
                 poll_load(&cluster, &mut state.load, context).await;
                 (cluster.key, state)
@@ -162,7 +157,6 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
         .flat_map(|status| &status.nodes)
         .filter(|node| node.ready && is_broker(&node.pool));
     let backup = cluster.status.as_ref().and_then(|status| status.backup.as_ref());
-    let mut warnings = cluster.status.iter().flat_map(|status| &status.warnings);
 
     PolledCluster {
         key: ClusterKey::of(cluster),
@@ -175,7 +169,6 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
         backup_location: backup
             .filter(|backup| backup.newest_point.is_some())
             .map(|backup| backup.location.clone()),
-        warns_of_earlier_backup: warnings.any(|warning| warning.starts_with(STARTED_EMPTY)),
         restore: cluster.status.as_ref().and_then(|status| status.restore.clone()).unwrap_or_default(),
         load_window: cluster
             .spec

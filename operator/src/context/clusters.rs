@@ -1,8 +1,13 @@
 //! The operator's in-memory state of each cluster.
 
 use super::{
-    other_operator::OperatorSightings, outages::Outages, problem_timers::ProblemTimers, rolls::Rolls,
-    stats::ClusterStats, tenants::TenantAccess,
+    definition::{DefinitionReport, DefinitionSource},
+    other_operator::OperatorSightings,
+    outages::Outages,
+    problem_timers::ProblemTimers,
+    rolls::Rolls,
+    stats::ClusterStats,
+    tenants::TenantAccess,
 };
 use crate::triggers::ClusterKey;
 use jiff::Timestamp;
@@ -39,6 +44,10 @@ pub struct ClusterState {
     pub operators: OperatorSightings,
     /// By pod name, since when a StatefulSet has lacked its pod.
     pub missing_pods: BTreeMap<String, Timestamp>,
+    /// What the backup's definition is built from. `None` without a backup.
+    pub definition_source: Option<Arc<DefinitionSource>>,
+    /// Whether the backup has that definition. `None` until that is known.
+    pub definition_report: Option<DefinitionReport>,
     pub(super) tenant_access: TenantAccess,
     /// The cached results of the broker polls.
     stats: Option<ClusterStats>,
@@ -57,6 +66,8 @@ impl ClusterState {
             rolls,
             operators,
             missing_pods,
+            definition_source,
+            definition_report,
             tenant_access,
             stats,
             requested_replication,
@@ -69,6 +80,8 @@ impl ClusterState {
             && rolls.is_empty()
             && *operators == OperatorSightings::default()
             && missing_pods.is_empty()
+            && definition_source.is_none()
+            && definition_report.is_none()
             && *tenant_access == TenantAccess::default()
             && stats.is_none()
             && requested_replication.is_none()

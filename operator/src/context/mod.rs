@@ -3,6 +3,7 @@
 
 mod backoff;
 mod clusters;
+pub mod definition;
 pub mod load;
 mod other_operator;
 mod outages;
@@ -23,7 +24,7 @@ pub use tenants::TenantState;
 use report::Events;
 
 use crate::{
-    kafka::Pool,
+    kafka::{Admin, Pool},
     kube_nodes,
     metadata::Metadata,
     telemetry::{KafkaClusters, Metrics},
@@ -32,7 +33,7 @@ use crate::{
 };
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::runtime::events::EventType;
-use ottla_api::conditions::Outcome;
+use ottla_api::{conditions::Outcome, names};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
@@ -113,6 +114,16 @@ impl Context {
         let exists = |key: &ClusterKey| self.cluster_cache.contains(&key.namespace, &key.name);
         self.clusters.retain(exists);
         self.backoff.retain_clusters(exists);
+    }
+
+    /// The broker that writes a cluster's backup, if it is known.
+    pub fn backup_coordinator(&self, key: &ClusterKey) -> Option<Admin> {
+        let id = ottla_backup::state::coordinator(&*self.metadata.image(key)?)?;
+        let cached =
+            self.cluster_cache.all().into_iter().find(|cluster| ClusterKey::of(&**cluster) == *key)?;
+        let nodes = self.clusters.parsed_or_last_valid(&cached)?.status?.nodes;
+        let node = nodes.into_iter().find(|node| node.id == id && node.ready)?;
+        Some(self.kafka.admin(key, &names::replication_address(&node.name, &key.namespace)))
     }
 
     /// Publishes an event if the reason of the `Ready` condition has changed. Failures are only logged.

@@ -3,7 +3,6 @@
 use super::load::ClusterLoad;
 use jiff::Timestamp;
 use ottla_api::cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage};
-use ottla_backup::protocol::EarlierBackup;
 use ottla_client::admin::LateTransaction;
 use serde::Serialize;
 use std::{
@@ -31,23 +30,11 @@ pub struct ClusterStats {
     pub store_usage: Option<StoreUsage>,
     /// The state of backup and restore at the last poll.
     pub backup: Option<BackupHealth>,
-    /// `None` until a broker has listed the earlier backups.
-    pub earlier_backups: Option<EarlierBackups>,
     /// The final restore point before hibernation. `None` unless this operator has begun to hibernate the
     /// cluster.
     pub final_restore_point: Option<watch::Receiver<FinalRestorePoint>>,
     /// `None` unless balancing is on and a whole window has been measured.
     pub load: Option<Arc<ClusterLoad>>,
-}
-
-/// Earlier backups that have this cluster's name or no name. They suggest that the cluster should have been
-/// restored rather than created empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EarlierBackups {
-    /// The location of the cluster's own backup when the list was requested.
-    pub location: String,
-    /// Empty for a restored cluster.
-    pub backups: Vec<EarlierBackup>,
 }
 
 /// The state of the final restore point before a hibernation.
@@ -72,6 +59,8 @@ pub struct BackupHealth {
     pub maintenance_problem: Option<(&'static str, String)>,
     /// Whether the backup coordinator reports maintenance problems. Earlier releases do not.
     pub reports_maintenance: bool,
+    /// The digest of each part of the newest point's definition, if the coordinator has reported them.
+    pub definition: Option<BTreeMap<String, String>>,
     /// For `status.restore`.
     pub restore: RestoreStatus,
     /// Why a download fails.

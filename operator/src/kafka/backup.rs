@@ -4,15 +4,15 @@ use super::admin::Admin;
 use ottla_backup::{
     BackupError,
     protocol::{
-        BackupCall as _, BackupStatus, CreateRestorePointRequest, DamagedTopicRestore, EarlierBackup,
-        SetBackupNameRequest, StatusRequest, TenantTopicRestore, TopicRestore, TopicRestored,
+        BackupCall as _, BackupStatus, CreateRestorePointRequest, DefinitionUpdate, SetBackupNameRequest,
+        StatusRequest, TopicRestore, TopicRestored,
     },
 };
-use ottla_log::TimestampMs;
 use std::time::Duration;
 
 const TOPIC_RESTORE_TIMEOUT: Duration = Duration::from_mins(10);
 const RESTORE_POINT_TIMEOUT: Duration = Duration::from_mins(10);
+const DEFINITION_TIMEOUT: Duration = Duration::from_mins(2);
 const SET_NAME_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Admin {
@@ -36,38 +36,34 @@ impl Admin {
             .map(ottla_backup::time::format)
     }
 
-    /// Sets the backup's name, and returns the earlier backups that have the same name or no name.
+    /// Sets the backup's name.
     ///
     /// # Errors
-    /// An object store request failed, or the broker runs an earlier release.
-    pub async fn set_backup_name(&self, name: String) -> Result<Vec<EarlierBackup>, BackupError> {
+    /// An object store request failed.
+    pub async fn set_backup_name(&self, name: String) -> Result<(), BackupError> {
         let response =
             self.0.send_mutation_unpooled(&SetBackupNameRequest(name).into_kafka(), SET_NAME_TIMEOUT).await;
         SetBackupNameRequest::result_of(&response.map_err(BackupError::unavailable)?)
     }
 
+    /// Stores parts of the cluster's definition, and waits for a restore point that has them.
+    ///
+    /// # Errors
+    /// The broker is not the backup coordinator, or the store failed.
+    pub async fn update_definition(&self, update: DefinitionUpdate) -> Result<(), BackupError> {
+        let request = update.into_kafka();
+        let response = self.0.send_mutation_unpooled(&request, DEFINITION_TIMEOUT).await;
+        DefinitionUpdate::result_of(&response.map_err(BackupError::unavailable)?)
+    }
+
     /// Starts or continues the restore of a topic, and returns why the last attempt failed. The request may
-    /// outlast the Lease, which is safe because it never changes an existing topic. For a tenant,
-    /// `granted_at` is the earliest allowed point.
-    pub fn restore_topic(
-        &self,
-        request: TopicRestore,
-        allows_damaged: bool,
-        granted_at: Option<TimestampMs>,
-    ) -> Option<String> {
-        let key = format!("{request:?} {allows_damaged} {granted_at:?}");
+    /// outlast the Lease, which is safe because it never changes an existing topic.
+    pub fn restore_topic(&self, request: TopicRestore) -> Option<String> {
+        let key = format!("{request:?}");
         let connection = self.0.clone();
         self.0.restores().advance(&key, async move {
             let topic = request.new_name.clone();
-            // Brokers of an earlier release do not support the first two requests.
-            let request = match granted_at {
-                Some(granted_at) => {
-                    TenantTopicRestore { restore: request, allows_damaged, granted_at }.into_kafka()
-                }
-                None if allows_damaged => DamagedTopicRestore(request).into_kafka(),
-                None => request.into_kafka(),
-            };
-
+            let request = request.into_kafka();
             let response = connection.send_mutation_unpooled(&request, TOPIC_RESTORE_TIMEOUT).await;
             let restored: TopicRestored =
                 TopicRestore::result_of(&response.map_err(|error| error.to_string())?)

@@ -334,6 +334,11 @@ fn reconcile_delay(before: &MetadataImage, after: &MetadataImage) -> Option<Dura
     Some(if is_urgent { DEBOUNCE } else { TOPICS_DEBOUNCE })
 }
 
+/// Whether the topic was restored, at any time.
+pub fn is_from_backup(topic: &TopicImage) -> bool {
+    topic.partitions.values().any(|partition| partition.leader_epoch >= ottla_quorum::MIN_RESTORED_EPOCH)
+}
+
 /// The configs of all resources except topics.
 fn non_topic_configs(
     image: &MetadataImage,

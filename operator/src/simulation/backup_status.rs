@@ -95,22 +95,3 @@ fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
         await_export_state(driver, "ExportOutdated")
     });
 }
-
-#[test]
-fn polling_for_earlier_backups_stops_when_the_warning_expires() {
-    run_script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |driver| {
-        let requests =
-            |driver: &ScenarioDriver| driver.harness.world.lock().kafka().unwrap().backup_name_requests();
-        driver.enable_backup()?;
-        driver.lose_namespace()?;
-        driver.enable_backup()?;
-        driver.harness.run_for(400)?;
-        ensure(requests(driver) > 1, "the warning is not checked again")?;
-
-        driver.harness.skip_days(8);
-        driver.harness.run_for(400)?;
-        let before = requests(driver);
-        driver.harness.run_for(400)?;
-        ensure(requests(driver) == before, "the polling continues")
-    });
-}

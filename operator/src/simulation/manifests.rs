@@ -7,6 +7,10 @@ pub const NAMESPACE: &str = "shop";
 pub const CLUSTER: &str = "demo";
 /// The name of the backup's `KafkaObjectStore` and of its Secret.
 pub const BACKUP_STORE: &str = "main";
+/// A key pair that protects only simulated Secrets.
+pub const BACKUP_PUBLIC_KEY: &str = "age18jvgpzzwvsqz9pj3c0crr5w4tqlfaxaylzpnjnkxgduyn2jvzynqxyfsqm";
+pub const BACKUP_PRIVATE_KEY: &str =
+    "AGE-SECRET-KEY-1AX42ZFUL9GYKHSVG9DSNNQ74SD5L42A54E24FR82XKCDCD308XTS4RJ4GC";
 /// A broker property that needs a restart, and one that does not.
 pub const STATIC: &str = "log.retention.hours";
 pub const DYNAMIC: &str = "message.max.bytes";
@@ -51,6 +55,7 @@ pub struct Spec {
     pub listener_layout: Layout,
     pub has_racks: bool,
     pub has_backup: bool,
+    pub has_backup_key: bool,
     pub backup_interval: Option<&'static str>,
     /// `spec.restore`.
     pub restore: Option<Value>,
@@ -99,6 +104,9 @@ impl Spec {
         }
         if self.has_backup {
             spec["backup"] = json!({"store": BACKUP_STORE});
+        }
+        if self.has_backup && self.has_backup_key {
+            spec["backup"]["publicKeys"] = json!([BACKUP_PUBLIC_KEY]);
         }
         if let Some(interval) = self.backup_interval {
             spec["backup"]["interval"] = json!(interval);

@@ -17,6 +17,7 @@ mod comparison;
 mod connections;
 mod controllers;
 mod convergence;
+mod definitions;
 mod ephemeral;
 mod external_listeners;
 mod harness;

@@ -14,11 +14,15 @@ use crate::{
     certificates::{self, CertificateAuthority},
     clock,
 };
-use ottla_api::{export::SETTINGS_EXPORTED, names};
-use ottla_kubectl::{
+use ottla_api::names;
+use ottla_backup::definition::{Base64, DefinitionBundle, DefinitionPart, StoredDefinition};
+use ottla_definition::{
+    combine::Access,
+    encoding::PrivateKeys,
     export,
-    restore::{self, RestoreOptions, RestoreStep},
+    stored::{SecretSource, restorable},
 };
+use ottla_kubectl::restore::{self, RestoreOptions, RestoreStep};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -46,10 +50,28 @@ impl ScenarioDriver {
         let objects = world.objects_of(&EXPORTED_KINDS);
         let plan = export::plan(&cluster, &objects, clock::now()).map_err(|error| error.to_string())?;
 
-        let patch = json!({"metadata": {"annotations": {
-            names::SECRETS_EXPORTED: plan.digest, SETTINGS_EXPORTED: plan.settings_digest}}});
+        let patch = json!({"metadata": {"annotations": {names::SECRETS_EXPORTED: plan.digest}}});
         world.kube.patch(&cluster.key, Actor::User, &patch).unwrap();
         Ok(ExportFile { items: plan.items, warnings: plan.warnings })
+    }
+
+    /// What `kubectl ottla restore cluster --store --key` gets from the backup with the newest definition.
+    pub fn read_backup(&self) -> Result<ExportFile, String> {
+        let world = self.harness.world.lock();
+        let backups = world.clusters.values().map(|kafka| &kafka.backup);
+        let backup = backups.max_by_key(|backup| backup.definition_time).ok_or("there is no backup")?;
+        let part = |part| backup.definition.get(&part).map(|content| Base64(content.bytes().to_vec()));
+
+        let newest = StoredDefinition {
+            time: backup.definition_time,
+            resources: part(DefinitionPart::Resources).ok_or("the backup has no definition")?,
+            secrets: part(DefinitionPart::Secrets),
+        };
+        let bundle = DefinitionBundle { newest, ..DefinitionBundle::default() };
+        let keys = PrivateKeys::parse(manifests::BACKUP_PRIVATE_KEY).unwrap();
+        let restored = restorable(&bundle, &SecretSource::Backup(&keys), Access::NeverWider)
+            .map_err(|error| error.to_string())?;
+        Ok(ExportFile { items: restored.items, warnings: restored.warnings })
     }
 
     /// Like [`Self::lose_namespace_now`], once a running cluster has backed up its latest change.
@@ -236,12 +258,18 @@ mod tests {
             let original = credentials(driver);
             driver.lose_namespace()?;
 
+            driver.apply();
+            driver.await_reason_of(&key(CLUSTERS, CLUSTER), "BackupExists")?;
+            let start_empty = json!({"spec": {"backup": {"startEmpty": true}}});
+            driver
+                .harness
+                .world
+                .lock()
+                .kube
+                .patch(&key(CLUSTERS, CLUSTER), Actor::User, &start_empty)
+                .unwrap();
+            driver.await_reason_of(&key(CLUSTERS, CLUSTER), "Ready")?;
             driver.converge()?;
-            driver.harness.run_until(400, |world| {
-                let warnings =
-                    world.kube.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"]["warnings"].to_string();
-                ensure(warnings.contains("started empty"), format!("the warnings are {warnings}"))
-            })?;
             ensure(driver.restore(&exported).is_err(), "the restore ignores a running cluster")?;
             driver.discard_cluster()?;
 
@@ -321,29 +349,6 @@ mod tests {
             driver.harness.world.lock().kube.patch(&topic, Actor::User, &patch).unwrap();
             driver.await_reason_of(&topic, "Ready")?;
             ensure(limit(&driver.harness.world.lock()) == "100", "the exported limit is still withheld")
-        });
-    }
-
-    #[test]
-    fn a_cluster_that_is_created_from_an_export_names_its_super_users_and_its_retention() {
-        run_script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |driver| {
-            let cluster = key(CLUSTERS, CLUSTER);
-            let warnings =
-                |world: &World| world.kube.get(&cluster).unwrap()["status"]["warnings"].to_string();
-            driver.enable_backup()?;
-            let mut exported = driver.export()?;
-            let manifest = exported.items.iter_mut().find(|item| item["kind"] == "KafkaCluster").unwrap();
-            manifest["spec"]["authorization"]["superUsers"] = json!(["root"]);
-
-            driver.lose_namespace()?;
-            driver.create_all(&exported.items);
-            driver.await_restored()?;
-            let reported = warnings(&driver.harness.world.lock());
-            ensure(reported.contains("super user root; log.retention.hours=72."), reported)?;
-
-            let patch = json!({"metadata": {"annotations": {ottla_api::export::RESTORE_CAS: null}}});
-            driver.harness.world.lock().kube.patch(&cluster, Actor::User, &patch).unwrap();
-            driver.harness.run_until(30, |world| ensure(!warnings(world).contains("root"), warnings(world)))
         });
     }
 

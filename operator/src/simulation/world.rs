@@ -97,6 +97,7 @@ impl World {
         self.run_gateway();
         self.run_kubelets();
         self.clusters.values_mut().for_each(|kafka| kafka.tick(self.now, &mut self.rng));
+        self.run_empty_start();
         self.run_restore();
 
         self.check_changes();

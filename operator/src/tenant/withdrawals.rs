@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const ACCESS_WITHDRAWN: &str = "AccessWithdrawn";
 
 /// The start of a tombstone's group ID, followed by `CLUSTER_ID:NAMESPACE:PREFIX`.
-const GROUP_PREFIX: &str = "__ottla_withdrawn:";
+const GROUP_PREFIX: &str = ottla_backup::restore::WITHDRAWN_GRANT_PREFIX;
 const PROPERTY: &str = "share.auto.offset.reset";
 const VALUE: &str = "latest";
 const MAX_TOMBSTONES_PER_REQUEST: usize = 250;

@@ -20,6 +20,7 @@ pub mod plan;
 pub mod reconcile;
 pub mod resource;
 mod restore;
+mod restored_retention;
 pub mod status;
 pub mod store;
 pub mod tenancy;

@@ -16,7 +16,7 @@ use ottla_api::{
 };
 
 /// Condition reason of an exported resource whose topic's config was changed after the export.
-const CONFIG_WITHHELD: &str = "ConfigWithheld";
+pub const CONFIG_WITHHELD: &str = "ConfigWithheld";
 
 /// Removes the outdated `changes`, and returns the rejection that names them.
 pub fn withhold_config(

@@ -7,7 +7,6 @@ use ottla_api::{conditions::Outcome, topic::TopicRestoreSpec};
 use ottla_backup::{
     RestorePointSelector,
     protocol::{TopicRestore, TopicRestored},
-    restore::CONSUMER_NOTICE,
     time,
 };
 
@@ -55,7 +54,7 @@ fn request(
     grants: Option<&Grants>,
 ) -> Result<(), String> {
     let time = spec.time.as_deref().map(time::parse).transpose().map_err(|error| error.to_string())?;
-    let granted_at = tenancy::earliest_restore_point(topic, grants)?;
+    let tenant = tenancy::restore_grant(topic, grants)?;
     if !status_reports_restore(topic) {
         return Ok(());
     }
@@ -67,8 +66,11 @@ fn request(
         new_name: name.to_owned(),
         point: RestorePointSelector { time, allows_partial: spec.allow_partial },
         group_offsets: spec.group_offsets,
+        omits_offset_gap: spec.offset_gap == Some(false),
+        allows_damaged: spec.allow_damaged,
+        tenant,
     };
-    admin.restore_topic(restore, spec.allow_damaged, granted_at).map_or(Ok(()), Err)
+    admin.restore_topic(restore).map_or(Ok(()), Err)
 }
 
 /// Publishes events about the restores that have ended.
@@ -85,7 +87,7 @@ pub async fn publish(reconciler: &TopicReconciler<'_>) {
 /// The type, the reason and the note of each event.
 fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
     let note = format!(
-        "restored {} bytes as of {}, with a retention hold until {}. Note: {CONSUMER_NOTICE}",
+        "restored {} bytes as of {}, with a retention hold until {}",
         restored.bytes,
         time::format(restored.point),
         time::format(restored.hold_until)
@@ -96,25 +98,20 @@ fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
         Vec::from_iter(restored.groups.iter().filter(|group| !group.1).map(|group| group.0.as_str()));
     if !skipped.is_empty() {
         let note = format!(
-            "skipped the offsets of groups with members or without a coordinator; set them with kubectl \
-             ottla reset-offsets: {}",
+            "failed to restore the offsets of these groups; set them with kubectl ottla reset-offsets: {}",
             skipped.join(", ")
         );
         events.push((EventType::Warning, "OffsetsNotRestored", note));
     }
 
-    let lost = Vec::from_iter(restored.details.lost.iter().map(ToString::to_string));
+    let lost = Vec::from_iter(restored.lost.iter().map(ToString::to_string));
     if !lost.is_empty() {
         let note = format!("restored without the records of damaged objects: {}", lost.join(", "));
         events.push((EventType::Warning, "RecordsLost", note));
     }
 
     events.extend(
-        restored
-            .details
-            .warnings
-            .iter()
-            .map(|warning| (EventType::Warning, "RestoreWarning", warning.clone())),
+        restored.warnings.iter().map(|warning| (EventType::Warning, "RestoreWarning", warning.clone())),
     );
     events
 }
@@ -130,7 +127,7 @@ mod tests {
         },
     };
     use ottla_api::KafkaTopicStatus;
-    use ottla_backup::{protocol::RestoreDetails, state::LostRange};
+    use ottla_backup::state::LostRange;
     use serde_json::json;
 
     #[test]
@@ -163,13 +160,13 @@ mod tests {
     fn publishes_events_for_lost_records_and_an_older_restore_point() {
         let point = time::parse("2026-12-01T09:30:00Z").unwrap();
         let lost = LostRange { topic: "orders".to_owned(), partition: 0, offsets: Default::default() };
-        let details = RestoreDetails { warnings: vec!["an older point".to_owned()], lost: vec![lost] };
-        let all = events(&TopicRestored { point, bytes: 1, hold_until: point, groups: Vec::new(), details });
+        let warnings = vec!["an older point".to_owned()];
+        let all = events(&TopicRestored { point, warnings, lost: vec![lost], ..TopicRestored::default() });
 
         assert_eq!(
             Vec::from_iter(all.iter().map(|event| event.1)),
             ["TopicRestored", "RecordsLost", "RestoreWarning"]
         );
-        assert!(all[0].2.contains(CONSUMER_NOTICE) && all[1].2.contains("orders-0"));
+        assert!(all[0].2.contains("2026-12-01") && all[1].2.contains("orders-0"));
     }
 }

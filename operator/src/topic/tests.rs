@@ -121,6 +121,7 @@ fn a_topic_uses_about_two_kilobytes() {
         let topics = topics.of(&key);
         let by_topic = plan::group_by_topic(topics.iter().map(AsRef::as_ref));
         let snapshot = TopicSnapshot {
+            retention_guard: None,
             by_topic: &by_topic,
             image: &image,
             grants: None,

@@ -18,6 +18,11 @@ pub struct ClusterKey {
 }
 
 impl ClusterKey {
+    /// The name under which the cluster's backup is found.
+    pub fn backup_name(&self) -> String {
+        format!("{}.{}", self.namespace, self.name)
+    }
+
     /// The key of a cluster resource.
     pub fn of(cluster: &impl Resource) -> Self {
         Self { namespace: cluster.namespace().unwrap_or_default(), name: cluster.name_any() }

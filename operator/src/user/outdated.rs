@@ -24,15 +24,15 @@ use serde_json::json;
 
 const MAX_CONCURRENT_REQUESTS: usize = 8;
 
-/// Removes from `desired` the allow ACLs that Kafka lacks, and returns them. `None` if the resource is not
-/// outdated.
+/// Removes from `desired` the allow ACLs that Kafka lacks, adds the deny ACLs that only Kafka has, and returns
+/// both. `None` if the resource is not outdated.
 pub fn withhold_acls(
     user: &KafkaUser,
     desired: &mut UserSettings,
     existing_users: &ExistingUsers<'_>,
 ) -> Option<AclSet> {
     let exported_at: Timestamp = user.annotations().get(EXPORTED_AT)?.parse().ok()?;
-    if existing_users.restored_point_ms()? <= exported_at.as_millisecond() {
+    if existing_users.restored_access_ms()? <= exported_at.as_millisecond() {
         return None;
     }
 
@@ -44,7 +44,11 @@ pub fn withhold_acls(
         .cloned()
         .collect();
     desired.acls.retain(|entry| !withheld.contains(entry));
-    Some(withheld)
+    // A DENY rule may have been added after the export.
+    let denials = restored_acls.into_iter().filter(|entry| entry.permission == acl::DENY);
+    let added_denials: AclSet = denials.filter(|entry| !desired.acls.contains(entry)).collect();
+    desired.acls.extend(added_denials.iter().cloned());
+    Some(withheld.into_iter().chain(added_denials).collect())
 }
 
 /// Keeps an outdated resource from setting a password that differs from the restored one.
@@ -62,21 +66,25 @@ pub fn withhold_password(task: &mut UserTask<'_>, type_: AuthenticationType) {
 /// The condition of a resource from which something is withheld.
 pub fn outcome(task: &UserTask<'_>) -> Option<Outcome> {
     let acls = task.withheld_acls.as_ref()?;
-    let mut missing = Vec::new();
+    let (denied, allowed): (Vec<_>, Vec<_>) = acls.iter().partition(|entry| entry.permission == acl::DENY);
+    let mut differences = Vec::new();
     if task.cached.is_password_withheld && !task.plan.managed.passwords.is_empty() {
-        missing.push("the password in its Secret".to_owned());
+        differences.push("lacks the password in its Secret".to_owned());
     }
-    if let Some(first) = acls.first() {
-        missing.push(format!("{} of its ACLs, such as \"{}\"", acls.len(), acl::text(first)));
+    if let Some(first) = allowed.first() {
+        differences.push(format!("lacks {} of its ACLs, such as \"{}\"", allowed.len(), acl::text(first)));
     }
-    if missing.is_empty() {
+    if let Some(first) = denied.first() {
+        differences.push(format!("has {} more DENY rules, such as \"{}\"", denied.len(), acl::text(first)));
+    }
+    if differences.is_empty() {
         return None;
     }
 
     let message = format!(
-        "the restored backup is newer than this exported KafkaUser, and lacks {}. That access stays \
-         withdrawn. Delete or correct the KafkaUser, or remove the annotation {EXPORTED_AT} to apply it",
-        missing.join(" and ")
+        "the restored backup is newer than this exported KafkaUser, and {}. That access stays withdrawn. \
+         Delete or correct the KafkaUser, or remove the annotation {EXPORTED_AT} to apply it",
+        differences.join(" and ")
     );
     Some(Outcome::degraded(ACCESS_WITHDRAWN, message, false))
 }

@@ -5,7 +5,7 @@ use std::fmt::Error;
 use std::sync::Weak;
 
 use ottla_backup::BackupError;
-use ottla_backup::protocol::{ProblemKind, StatusDetails};
+use ottla_backup::protocol::{BackupStatus, ProblemKind};
 use ottla_log::TimestampMs;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -23,7 +23,7 @@ impl Collector for BackupCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(service) = self.0.upgrade() else { return Ok(()) };
         let status = service.status();
-        if !service.is_enabled() && status.downloading.is_empty() && status.details.lost.is_empty() {
+        if !service.is_enabled() && status.downloading.is_empty() && status.lost.is_empty() {
             return Ok(());
         }
 
@@ -51,7 +51,7 @@ impl Collector for BackupCollector {
             ),
         ];
 
-        for (name, help, value) in gauges.into_iter().chain(health_gauges(&status.details)) {
+        for (name, help, value) in gauges.into_iter().chain(health_gauges(&status)) {
             ConstGauge::new(value).encode(encoder.encode_descriptor(
                 name,
                 help,
@@ -68,13 +68,13 @@ impl Collector for BackupCollector {
 }
 
 /// The name, the help text and the value of each gauge.
-fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64); 10] {
-    let has = |kind: ProblemKind| u64::from(details.problems.contains_key(&kind));
+fn health_gauges(status: &BackupStatus) -> [(&'static str, &'static str, u64); 10] {
+    let has = |kind: ProblemKind| u64::from(status.problems.contains_key(&kind));
     [
         (
             "ottla_backup_newest_point_age_seconds",
             "Time without a new complete restore point, by the monotonic clock; 0 except on the coordinator",
-            details.point_age_ms / 1000,
+            status.point_age_ms / 1000,
         ),
         (
             "ottla_backup_no_complete_point",
@@ -114,12 +114,12 @@ fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64);
         (
             "ottla_backup_index_bytes",
             "Estimated memory of the backup's index; 0 except on the backup coordinator",
-            details.index_bytes,
+            status.index_bytes,
         ),
         (
             "ottla_backup_lost_offsets",
             "Offsets that restores from a damaged backup have left out of this cluster's topics",
-            details
+            status
                 .lost
                 .iter()
                 .map(|loss| loss.offsets.end.0.abs_diff(loss.offsets.start.0))
@@ -140,7 +140,7 @@ mod tests {
             (ProblemKind::StoreCheckFailing, "ottla_backup_store_check_failing"),
         ] {
             let problems = [(kind, String::new())].into();
-            let gauges = health_gauges(&StatusDetails { problems, ..StatusDetails::default() });
+            let gauges = health_gauges(&BackupStatus { problems, ..BackupStatus::default() });
 
             let raised: Vec<_> = gauges.iter().filter(|gauge| gauge.2 == 1).map(|gauge| gauge.0).collect();
             assert_eq!(raised, [name]);

@@ -1,8 +1,7 @@
 //! Audit lines for backup and restore requests, which are sent in tagged fields of DescribeCluster.
 
 use ottla_backup::protocol::{
-    BackupCall as _, BackupRequest, CreateRestorePointRequest, DamagedTopicRestore, RetentionHoldChange,
-    TopicRestore,
+    BackupCall as _, BackupRequest, CreateRestorePointRequest, RetentionHoldChange, TopicRestore,
 };
 use ottla_backup::{BackupError, time};
 use ottla_log::TimestampMs;
@@ -30,13 +29,7 @@ impl Audited for DescribeClusterRequest {
         let Ok(request) = BackupRequest::from_kafka(self) else { return };
 
         match request {
-            BackupRequest::RestoreTopic(restore) => report_restore(&restore, false, response, log),
-            BackupRequest::RestoreDamagedTopic(DamagedTopicRestore(restore)) => {
-                report_restore(&restore, true, response, log);
-            }
-            BackupRequest::RestoreTenantTopic(request) => {
-                report_restore(&request.restore, request.allows_damaged, response, log);
-            }
+            BackupRequest::RestoreTopic(restore) => report_restore(&restore, response, log),
             BackupRequest::TakePoint(_) => {
                 let result = result_name(log, &CreateRestorePointRequest::result_of(response));
                 log.change_with_result("Cluster", CLUSTER, "create a restore point", result);
@@ -52,6 +45,9 @@ impl Audited for DescribeClusterRequest {
             // Requests that the operator polls with, and the steps that nodes request from each other.
             BackupRequest::Status(_)
             | BackupRequest::Name(_)
+            | BackupRequest::UpdateDefinition(_)
+            | BackupRequest::PrepareGroups(_)
+            | BackupRequest::ClusterStop(_)
             | BackupRequest::Probe(_)
             | BackupRequest::CheckStore(_)
             | BackupRequest::Sample(_)
@@ -68,28 +64,24 @@ impl Audited for DescribeClusterRequest {
     }
 }
 
-fn report_restore(
-    restore: &TopicRestore,
-    allows_damaged: bool,
-    response: &DescribeClusterResponse,
-    log: &mut AuditWriter<'_>,
-) {
+fn report_restore(restore: &TopicRestore, response: &DescribeClusterResponse, log: &mut AuditWriter<'_>) {
     let restored = TopicRestore::result_of(response);
     let result = result_name(log, &restored);
 
-    let details = restore_details(restore, allows_damaged, restored.ok().map(|restored| restored.point));
+    let details = restore_details(restore, restored.ok().map(|restored| restored.point));
     log.change_with_result("Topic", &restore.new_name, details, result);
 }
 
 /// Names the options as `backup restore-topic` does. `point` is the restore point that was used.
-fn restore_details(restore: &TopicRestore, allows_damaged: bool, point: Option<TimestampMs>) -> String {
+fn restore_details(restore: &TopicRestore, point: Option<TimestampMs>) -> String {
     let requested = restore.point.time.map_or_else(|| "latest".to_owned(), time::format);
     let parts = [
         Some(format!("restore from the backup of {}, time={requested}", restore.topic)),
         point.map(|point| format!("point={}", time::format(point))),
-        restore.group_offsets.then(|| "group-offsets".to_owned()),
+        restore.restores_offsets().then(|| "group-offsets".to_owned()),
+        restore.omits_offset_gap.then(|| "no-offset-gap".to_owned()),
         restore.point.allows_partial.then(|| "allow-partial".to_owned()),
-        allows_damaged.then(|| "allow-damaged".to_owned()),
+        restore.allows_damaged.then(|| "allow-damaged".to_owned()),
         restore.source.as_ref().map(|id| format!("cluster-id={id}")),
     ];
     joined(parts.into_iter().flatten())
@@ -111,19 +103,14 @@ mod tests {
 
     #[test]
     fn a_restore_lists_its_times_and_options() {
-        let plain = TopicRestore {
-            source: None,
-            topic: "t".to_owned(),
-            new_name: "copy".to_owned(),
-            point: RestorePointSelector::default(),
-            group_offsets: false,
-        };
-        assert_eq!(restore_details(&plain, false, None), "restore from the backup of t, time=latest");
+        let plain = TopicRestore { topic: "t".to_owned(), new_name: "copy".to_owned(), ..Default::default() };
+        assert_eq!(restore_details(&plain, None), "restore from the backup of t, time=latest");
 
         let point = RestorePointSelector { time: Some(TimestampMs(60_000)), allows_partial: true };
-        let full = TopicRestore { source: Some("other".to_owned()), point, group_offsets: true, ..plain };
+        let source = Some("other".to_owned());
+        let full = TopicRestore { source, point, group_offsets: Some(true), allows_damaged: true, ..plain };
         assert_eq!(
-            restore_details(&full, true, Some(TimestampMs(1500))),
+            restore_details(&full, Some(TimestampMs(1500))),
             "restore from the backup of t, time=1970-01-01T00:01:00.000Z, point=1970-01-01T00:00:01.500Z, \
              group-offsets, allow-partial, allow-damaged, cluster-id=other"
         );

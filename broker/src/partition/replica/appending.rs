@@ -1,6 +1,7 @@
 //! Appending as the leader, and deleting records.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_common::transaction::Guard;
@@ -287,6 +288,9 @@ impl Partition {
     ) -> Result<LogAppendInfo, ProduceError> {
         let leadership = self.leadership_state.leadership();
         self.check_may_append(&leadership, append.acks)?;
+        if append.origin == AppendOrigin::Client && self.context.refuses_writes.load(Ordering::Acquire) {
+            return Err(ProduceError::ClusterStopping);
+        }
         self.reserve_space(append.records.len(), append.origin)?;
 
         let epoch = LeaderEpoch(leadership.epoch);

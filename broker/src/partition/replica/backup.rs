@@ -44,6 +44,12 @@ impl Partition {
         })
     }
 
+    /// The log end offset of a leader, once an append in progress has ended. Waits for the disk.
+    pub fn settled_end_offset(&self) -> Option<Offset> {
+        self.check_leader(-1).ok()?;
+        Some(self.log.read().ok()?.end_offset())
+    }
+
     /// See [`ottla_backup::upload::LeaderLogs::read`]. Waits for the disk.
     ///
     /// # Errors

@@ -34,6 +34,17 @@ pub struct BackupSpec {
     /// records. Changes need no restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<DrillSpec>,
+
+    /// Public keys from `age-keygen`. The backup then also has the CAs and the Secrets, encrypted to each of
+    /// these keys. Changes need no restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), inner(regex(pattern = "^age1[0-9a-z]+$"), length(max = 2048)))]
+    pub public_keys: Vec<String>,
+
+    /// Lets a new cluster serve although the store has the backup of an earlier cluster with its name, or
+    /// does not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub start_empty: bool,
 }
 
 /// Restore drill settings.
@@ -82,10 +93,23 @@ pub struct RestoreSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_damaged: bool,
 
-    /// Restores the imported backup of a Kafka cluster with an authorizer, although this cluster does not
-    /// enforce ACLs.
+    /// Restores the backup of a cluster that enforced ACLs, although this cluster does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_without_acls: bool,
+
+    /// Restores the point's own passwords, ACLs and certificates, even those that were revoked later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_revoked: bool,
+
+    /// Serves although this spec is more open than the backup's cluster, or it or a `KafkaTopic` has a shorter
+    /// retention.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_weaker_settings: bool,
+
+    /// With `false`, new records follow the restored ones directly, even if they reuse the offsets of lost
+    /// records. Default: `true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offset_gap: Option<bool>,
 
     /// How long `retention.ms` spares restored records, such as `30m` or `3d`. To change a running hold, use
     /// `kubectl ottla backup hold`. Default: `24h`.
@@ -109,9 +133,12 @@ pub struct ClusterBackupStatus {
     /// When the last drill ended. The condition `DrillSucceeded` has its result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_drill: Option<String>,
-    /// The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has
-    /// saved them, `ExportOutdated` if they, the tenants, the tenants' users, or the cluster's security
-    /// settings or broker properties have changed since, else `NotExported`.
+    /// `Current` if the newest point has the cluster's resources as they are, else `Outdated`. `Unsupported`
+    /// if the brokers' release cannot store them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<String>,
+    /// `InBackup` if the backup has the CAs and the Secrets. Otherwise `Exported` if `kubectl ottla backup
+    /// export` has saved them, `ExportOutdated` if they or the tenants have changed since, else `NotExported`.
     #[serde(default)]
     pub secrets: String,
 }
@@ -127,7 +154,7 @@ pub struct RestoreStatus {
     pub downloading_topics: i32,
     /// Bytes that all replicas together have left to download.
     pub remaining_bytes: i64,
-    /// Passwords and ACLs that were revoked after the point, and came back with the restore.
+    /// Passwords and ACLs that were revoked after the point, and came back with `allowRevoked`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoked: Vec<String>,
     /// Number of offsets that restores with `allowDamaged` have left out. It can grow during the download.

@@ -434,15 +434,26 @@ pub(super) const REASONS: &[Reason] = &[
     Reason::new(
         "ConnectWorkersStopping",
         "Wait. If the pod is stuck on a lost Kubernetes node, shut that node down, and then delete the pod \
-         with `--force`. A tenant's worker delays the restore by at most two minutes.",
+         with `--force`.",
     ),
-    // The cluster is `Degraded`: `spec.restore` is set, but its PVCs have data, or its CAs are not those of
-    // the export.
+    // The cluster is `Degraded`: `spec.restore` is set, but the spec is more open or has a shorter retention
+    // than the backup's cluster, its PVCs have data, or its CAs are not those of the backup.
     Reason::new(
         "RestoreRefused",
-        "If the CAs differ, run `kubectl ottla restore cluster` as the message says. If the PVCs have data, \
-         remove the field to keep it. To replace it, verify the backup, and [delete the cluster and its \
+        "Correct the settings that the message names, or set `spec.restore.allowWeakerSettings`. If the CAs \
+         differ, run `kubectl ottla restore cluster` as the message says. If the PVCs have data, remove the \
+         field to keep it. To replace it, verify the backup, and [delete the cluster and its \
          PVCs](continuous-backup.md#restore-a-cluster).",
+    ),
+    // A new cluster serves no client, because its store has the backup of an earlier cluster with its name.
+    Reason::new(
+        "BackupExists",
+        "Run `kubectl ottla restore cluster`. To start without those records, set `spec.backup.startEmpty`.",
+    ),
+    // A new cluster serves no client until its store has answered whether it has such a backup.
+    Reason::new(
+        "BackupUnchecked",
+        "Correct the `KafkaObjectStore` or its Secret. To skip the check, set `spec.backup.startEmpty`.",
     ),
     // `Restored` is `False`: the topics do not exist yet.
     Reason::new(

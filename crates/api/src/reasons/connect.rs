@@ -15,6 +15,11 @@ pub(super) const REASONS: &[Reason] = &[
     // The workers are stopped, because their cluster is hibernated or `spec.replicas` is 0.
     Reason::new("Hibernated", "Set the cluster's `spec.mode` to `running`, or raise `spec.replicas`."),
     Reason::new("ScaledToZero", "Set the cluster's `spec.mode` to `running`, or raise `spec.replicas`."),
+    // The cluster or the workers' config topic is restored from a backup, so no worker starts by itself.
+    Reason::new(
+        "HeldAfterRestore",
+        "Make sure that no other workers run these connectors. Then run `kubectl ottla restore connectors`.",
+    ),
     // The resource is in another namespace than its cluster, and no [`KafkaTenant`](tenants.md) allows its
     // group, its storage topics or one of its settings. Or it is in the cluster's namespace, and a tenant's
     // prefix covers its group or a storage topic. Its workers are then stopped.

@@ -73,6 +73,13 @@ pub(super) const REASONS: &[Reason] = &[
         "Set the values that the message names in `spec.config`. To apply the exported values instead, remove \
          the annotation `ottla.dev/exported-at`.",
     ),
+    // The topic comes from the cluster's restore, and the spec would delete its records sooner. The topic keeps
+    // its retention.
+    Reason::new(
+        "RetentionWithheld",
+        "Set the values that the message names in `spec.config`, and shorten them after that if you want. To \
+         apply the specs of all topics, set the cluster's `spec.restore.allowWeakerSettings`.",
+    ),
     // The spec has fewer partitions than the topic. A `KafkaTopic` that is deleted and applied again within
     // three seconds keeps its topic, with its partitions and records.
     Reason::new(

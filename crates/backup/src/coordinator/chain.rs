@@ -12,6 +12,7 @@ use ottla_wire::batch::crc32c;
 use super::environment::{BackupCluster, BackupSettings};
 use crate::catalog::{Catalog, Point, PointId};
 use crate::codec::encode;
+use crate::definition::Definition;
 use crate::error::BackupError;
 use crate::listing::ANY_TIME;
 use crate::protocol::MetadataChange;
@@ -36,6 +37,8 @@ pub(crate) struct Chain {
     /// Clock jumps and gaps between points. They are stored only after their point is published, because
     /// another coordinator could win the conditional write.
     pending_jumps_and_gaps: Vec<(StepKind, TimeStep)>,
+    /// The newest stored definition. `None` until it is needed.
+    pub(super) definition: Option<Definition>,
     /// The current nonce, and when it was committed.
     nonce: Option<(u64, Millis)>,
     /// The store has changed, so the chain must be loaded again.
@@ -73,6 +76,7 @@ impl Chain {
             last_gc_catalog: last_catalog,
             clock_jumps: repository.steps(StepKind::Jump).await?,
             pending_jumps_and_gaps: Vec::new(),
+            definition: None,
             nonce: None,
             is_outdated: false,
         };
@@ -169,6 +173,11 @@ impl Chain {
         cluster.commit_change(MetadataChange::State(entries)).await?;
         self.nonce = Some((nonce, now));
         Ok(nonce)
+    }
+
+    /// Postpones the next rotation, which needs the controllers.
+    pub(super) fn keep_nonce(&mut self, now: Millis) {
+        self.nonce = self.nonce.map(|(nonce, _)| (nonce, now));
     }
 
     /// A conditional write alone would miss a later point that has expired, and an emptied bucket.

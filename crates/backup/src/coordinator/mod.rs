@@ -7,6 +7,7 @@
 
 pub(crate) mod chain;
 mod damage;
+mod definition;
 mod draft;
 mod environment;
 pub(crate) mod planning;
@@ -233,6 +234,20 @@ impl BackupCoordinator {
         let result = self.append_point(&mut chain, cluster).await;
         self.return_chain(chain);
         result
+    }
+
+    /// Makes the next points independent of the controllers, which may be gone when all nodes stop together.
+    pub fn prepare_last_point(&mut self, cluster: &dyn BackupCluster) {
+        self.chain.iter_mut().for_each(|chain| chain.keep_nonce(cluster.monotonic()));
+    }
+
+    /// Records that no write was accepted after the newest point, which must be complete.
+    ///
+    /// # Errors
+    /// The store is not available.
+    pub async fn record_end_of_writes(&self) -> Result<(), BackupError> {
+        let chain = self.chain.as_ref().ok_or_else(|| BackupError::unavailable("no point is loaded"))?;
+        self.repository.record_end_of_writes(&chain.catalog).await
     }
 
     /// A canceled caller does not return the chain, so the next one loads it again.

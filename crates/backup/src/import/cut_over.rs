@@ -120,14 +120,16 @@ impl CutOver {
             }
         }
 
-        Ok(match reason {
-            Some(reason) => CutOverStep::Waiting(reason),
-            None => CutOverStep::Finished {
-                point: self.catalog.id(),
-                notes: Box::new(self.notes.clone()),
-                positions: self.stored.clone(),
-                active_groups: activity.active_groups,
-            },
+        if let Some(reason) = reason {
+            return Ok(CutOverStep::Waiting(reason));
+        }
+
+        self.repository.record_end_of_writes(&self.catalog).await?;
+        Ok(CutOverStep::Finished {
+            point: self.catalog.id(),
+            notes: Box::new(self.notes.clone()),
+            positions: self.stored.clone(),
+            active_groups: activity.active_groups,
         })
     }
 

@@ -8,9 +8,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_log::Offset;
+use ottla_log::{GAP_BATCH_OFFSETS, Offset, empty_batch};
 use ottla_wire::Uuid;
-use ottla_wire::batch::{BatchBuilder, BatchHeader};
 
 use super::partition::PartitionPlan;
 use super::plan::RestorePlan;
@@ -61,15 +60,12 @@ impl PartitionPlan {
 
         let end = lost_extent.offsets.end.min(limit).min(self.offsets.end);
         if filler.offsets.end < end {
-            let last = end.0 - 1;
-            let mut header =
-                BatchHeader::parse(&BatchBuilder::new(0).build()).map_err(BackupError::damaged)?;
             // Only a compacted log can overflow the offset delta, and such a log may have gaps.
-            header.last_offset_delta = i32::try_from(last.saturating_sub(filler.offsets.end.0)).unwrap_or(0);
-            header.max_timestamp = lost_extent.max_timestamp.0;
-            header.seal(&[]);
-            filler.offsets.end = Offset(last - i64::from(header.last_offset_delta));
-            filler.add_batch(header.to_bytes().to_vec())?;
+            if end.0.saturating_sub(filler.offsets.end.0) >= GAP_BATCH_OFFSETS {
+                filler.offsets.end = end.plus(-1);
+            }
+            let offsets = filler.offsets.end..end;
+            filler.add_batch(empty_batch(offsets, lost_extent.last_epoch, lost_extent.max_timestamp))?;
         }
         Ok(filler.added_batches.into())
     }

@@ -6,22 +6,20 @@ use std::ops::Range;
 
 use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 use ottla_store::StoreErrorKind;
-use ottla_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
+use super::end::BackupEnd;
+use super::gap::OffsetGaps;
 use super::groups::{self, GroupOffset};
 use super::partition::PartitionPlan;
-use super::shares::ShareReplay;
-use super::source::TopicRestore;
 use crate::catalog::{Catalog, PartitionKey, PointId, TopicEntry};
 use crate::codec::encode;
 use crate::error::BackupError;
 use crate::extent::PackId;
-use crate::history::{SelectedRestorePoint, expired_error};
-use crate::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use crate::history::expired_error;
+use crate::metadata::OFFSETS_TOPIC;
 use crate::repository::Repository;
 use crate::state::LostRange;
-use crate::time;
 
 /// 2026-01-01 in Unix seconds. Leader epochs after a restore count the seconds since then.
 const EPOCH_ORIGIN: i64 = 1_767_225_600;
@@ -45,24 +43,11 @@ pub struct RestorePlan {
     pub records: Vec<Vec<u8>>,
     /// Cluster restores only: higher than every producer ID that a client of the source cluster can have.
     pub first_producer_id: i64,
-    /// Cluster restores only: access that was revoked after the point.
+    /// Cluster restores only: access that was revoked after the point, and that this plan brings back.
     pub revoked: BTreeSet<String>,
     /// The missing or corrupt ranges that planning found and was allowed to skip. Not stored.
     #[serde(skip)]
     pub lost: Vec<LostRange>,
-}
-
-/// The restore of one topic.
-#[derive(Debug)]
-pub struct TopicPlan {
-    /// The topic and its records.
-    pub plan: RestorePlan,
-    /// The consumer groups' offsets for the topic, if requested.
-    pub offsets: Vec<GroupOffset>,
-    /// The share groups' start offsets, if requested.
-    pub share_offsets: Vec<GroupOffset>,
-    /// Warnings about how the restore point differs from the requested one.
-    pub warnings: Vec<String>,
 }
 
 /// A topic to create.
@@ -127,18 +112,7 @@ impl RestorePlan {
         names.join(", ")
     }
 
-    fn aborted_transactions_warning(&self) -> Option<String> {
-        let affected = self.partitions.iter().filter(|(_, partition)| !partition.added.aborted.is_empty());
-        let names = self.format_partition_names(affected.map(|(key, _)| key));
-        (!names.is_empty()).then(|| {
-            format!(
-                "the transactions that were open at the restore point are aborted in {names}, even if they \
-                 have since been committed in other topics"
-            )
-        })
-    }
-
-    fn add_topic(
+    pub(super) fn add_topic(
         &mut self,
         name: &str,
         entry: &TopicEntry,
@@ -163,7 +137,8 @@ impl RestorePlan {
 }
 
 impl Repository {
-    /// Plans the restore of everything in a point.
+    /// Plans the restore of everything in a point, exactly as it was. A new cluster uses
+    /// [`Self::plan_recovery`] instead.
     ///
     /// # Errors
     /// The store failed, a pack is missing, or the groups' records are damaged.
@@ -172,13 +147,15 @@ impl Repository {
         catalog: &Catalog,
         options: RestoreOptions,
     ) -> Result<RestorePlan, BackupError> {
-        self.unless_expired(catalog.id(), self.build_cluster_plan(catalog, options).await).await
+        self.unless_expired(catalog.id(), self.build_cluster_plan(catalog, options, None).await).await
     }
 
-    async fn build_cluster_plan(
+    /// With `gap_beyond`, new records start after a gap.
+    pub(super) async fn build_cluster_plan(
         &self,
         catalog: &Catalog,
         options: RestoreOptions,
+        gap_beyond: Option<&BackupEnd>,
     ) -> Result<RestorePlan, BackupError> {
         check_size(catalog)?;
 
@@ -192,86 +169,28 @@ impl Repository {
             ..RestorePlan::default()
         };
 
-        for (name, entry) in &catalog.topics {
-            let partitions = match name.as_str() {
-                OFFSETS_TOPIC => {
-                    let groups = groups::load(self, catalog, options.allows_damaged).await?;
-                    plan.lost.extend(groups.iter().flat_map(|loaded| &loaded.lost).cloned());
-                    groups.into_iter().map(|loaded| loaded.into_log(options.now)).collect()
-                }
-                _ => partitions_of(catalog, entry),
-            };
-            plan.add_topic(name, entry, partitions?, options);
+        let mut gaps = OffsetGaps::default();
+        for (name, entry) in catalog.topics.iter().filter(|(name, _)| *name != OFFSETS_TOPIC) {
+            let mut partitions = partitions_of(catalog, entry)?;
+            if let Some(end) = gap_beyond {
+                gaps.add((name, entry), &mut partitions, end)?;
+            }
+            plan.add_topic(name, entry, partitions, options);
         }
+
+        if let Some(entry) = catalog.topics.get(OFFSETS_TOPIC) {
+            let mut partitions = Vec::new();
+            for mut groups in groups::load(self, catalog, options.allows_damaged).await? {
+                groups.offsets.iter_mut().for_each(|(_, offset)| gaps.skip(offset));
+                plan.lost.append(&mut groups.lost);
+                partitions.push(groups.into_log(options.now)?);
+            }
+            plan.add_topic(OFFSETS_TOPIC, entry, partitions, options);
+        }
+        plan.topics.sort_by(|one, other| one.name.cmp(&other.name));
 
         self.spot_check(&mut plan, options.allows_damaged).await?;
         Ok(plan)
-    }
-
-    /// Plans the restore of one topic under a new ID, with the offsets that groups had for it. For a tenant,
-    /// `granted_at` is when it got its prefix.
-    ///
-    /// # Errors
-    /// No such point has the topic, the point is older than the grant, or the backup is damaged.
-    pub async fn plan_topic(
-        &self,
-        request: &TopicRestore,
-        id: Uuid,
-        options: RestoreOptions,
-        granted_at: Option<TimestampMs>,
-    ) -> Result<TopicPlan, BackupError> {
-        let selected = self.choose_with_topic(&request.topic, request.point, options.now).await?;
-        if let Some(granted_at) = granted_at {
-            check_granted(&selected.catalog, granted_at)?;
-        }
-
-        let point = selected.catalog.id();
-        self.unless_expired(point, self.build_topic_plan(selected, request, id, options).await).await
-    }
-
-    async fn build_topic_plan(
-        &self,
-        SelectedRestorePoint { catalog, mut warnings }: SelectedRestorePoint,
-        request: &TopicRestore,
-        id: Uuid,
-        options: RestoreOptions,
-    ) -> Result<TopicPlan, BackupError> {
-        let name = &request.topic;
-        check_size(&catalog)?;
-        let entry = catalog
-            .topics
-            .get(name)
-            .filter(|_| ![OFFSETS_TOPIC, SHARE_STATE_TOPIC].contains(&name.as_str()))
-            .ok_or_else(|| {
-                let time = time::format(catalog.id().time);
-                let notes: String =
-                    warnings.iter().flat_map(|warning| [". Note: ", warning.as_str()]).collect();
-                BackupError::Refused(format!(
-                    "the restore point of {time} has no topic {name:?}: check the name and the time{notes}"
-                ))
-            })?;
-        let mut plan = RestorePlan { point: catalog.id(), ..RestorePlan::default() };
-        let new_entry = TopicEntry { id: *id.as_bytes(), ..entry.clone() };
-        plan.add_topic(&request.new_name, &new_entry, partitions_of(&catalog, entry)?, options);
-        self.spot_check(&mut plan, options.allows_damaged).await?;
-        warnings.extend(plan.aborted_transactions_warning());
-
-        let mut offsets = Vec::<GroupOffset>::new();
-        let mut share_offsets = Vec::new();
-        if request.group_offsets {
-            for groups in groups::load(self, &catalog, options.allows_damaged).await? {
-                offsets.extend(groups.offsets.into_iter().map(|(_, offset)| offset));
-                plan.lost.extend(groups.lost);
-            }
-
-            let shares =
-                ShareReplay::load(self, &catalog, Uuid::from_bytes(entry.id), options.allows_damaged).await?;
-            share_offsets = shares.offsets(id, &plan.partitions);
-            plan.lost.extend(shares.lost);
-        }
-        offsets.retain(|offset| offset.partition == entry.key(offset.partition.index));
-        offsets.iter_mut().for_each(|offset| offset.partition = new_entry.key(offset.partition.index));
-        Ok(TopicPlan { plan, offsets, share_offsets, warnings })
     }
 
     /// The committed offsets in a point.
@@ -322,21 +241,10 @@ impl Repository {
     }
 }
 
-/// Judges a partial point by the last complete one, because the partitions that are behind can be as old.
-fn check_granted(catalog: &Catalog, granted_at: TimestampMs) -> Result<(), BackupError> {
-    let is_granted = |point: PointId| point.time >= granted_at;
-    if is_granted(catalog.id()) && catalog.last_complete.is_some_and(is_granted) {
-        return Ok(());
-    }
-
-    Err(BackupError::Refused(format!(
-        "the restore point is from before the tenant's grant of {}, so its records may belong to another \
-         team: choose a later time, or ask the cluster's owner to run kubectl ottla restore topic",
-        time::format(granted_at)
-    )))
-}
-
-fn partitions_of(catalog: &Catalog, topic: &TopicEntry) -> Result<Vec<PartitionPlan>, BackupError> {
+pub(super) fn partitions_of(
+    catalog: &Catalog,
+    topic: &TopicEntry,
+) -> Result<Vec<PartitionPlan>, BackupError> {
     if topic.partitions > MAX_TOPIC_PARTITIONS {
         return Err(BackupError::Refused(format!(
             "a topic has more than {MAX_TOPIC_PARTITIONS} partitions: restore the other topics one by one"
@@ -345,7 +253,7 @@ fn partitions_of(catalog: &Catalog, topic: &TopicEntry) -> Result<Vec<PartitionP
     (0..topic.partitions).map(|index| PartitionPlan::of(catalog, topic.key(index))).collect()
 }
 
-fn check_size(catalog: &Catalog) -> Result<(), BackupError> {
+pub(super) fn check_size(catalog: &Catalog) -> Result<(), BackupError> {
     let count: i64 = catalog.topics.values().map(|topic| i64::from(topic.partitions.max(0))).sum();
     if count <= MAX_PARTITIONS {
         Ok(())

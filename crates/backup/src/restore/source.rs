@@ -1,14 +1,8 @@
 //! Selects the backup and the restore point to restore from.
 
-use std::collections::BTreeSet;
-
-use serde::{Deserialize, Serialize};
-
-use crate::catalog::Catalog;
 use crate::codec::encode;
 use crate::error::BackupError;
 use crate::history::{RestorePointSelector, SelectedRestorePoint};
-use crate::metadata::revoked_since;
 use crate::repository::{BackupLocation, Repository};
 
 /// Has one object for each cluster that was restored from this backup, and backs up to another location.
@@ -23,21 +17,6 @@ pub struct ClusterRestore {
     pub point: RestorePointSelector,
     /// Whether to proceed even if a cluster that was restored from the source has a backup of its own.
     pub allows_outdated: bool,
-}
-
-/// Restores one topic into a running cluster.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct TopicRestore {
-    /// The cluster whose backup has it. The default is this one.
-    pub source: Option<String>,
-    /// Its name in the backup.
-    pub topic: String,
-    /// The topic to create.
-    pub new_name: String,
-    /// The restore point. Without a time, it is the last one that contains the topic.
-    pub point: RestorePointSelector,
-    /// Whether to restore the offsets of groups without members.
-    pub group_offsets: bool,
 }
 
 impl ClusterRestore {
@@ -78,23 +57,6 @@ impl ClusterRestore {
 }
 
 impl Repository {
-    /// Describes the access that was revoked after a point.
-    ///
-    /// # Errors
-    /// The store failed.
-    pub async fn revoked_after(&self, catalog: &Catalog) -> Result<BTreeSet<String>, BackupError> {
-        if self.is_newest(catalog.id()).await? {
-            return Ok(BTreeSet::new());
-        }
-
-        match self.newest_catalog().await {
-            Err(BackupError::Damaged(_)) => {
-                Ok(["unknown, because later points are damaged".to_owned()].into())
-            }
-            newest => Ok(revoked_since(catalog, &newest?)),
-        }
-    }
-
     /// Describes a backup that supersedes this one. Restore settings left in a config file would otherwise
     /// discard everything written since the first restore.
     async fn newer_backup(&self) -> Result<Option<String>, BackupError> {

@@ -204,7 +204,8 @@ pub async fn restore_log(
             .await?
             .into_iter()
             .collect::<Result<(), _>>()?;
-        prefix.seal().and_then(|sealed| log.finish_restore(sealed, now)).map_err(BackupError::unavailable)?;
+        let sealed = prefix.seal().map_err(BackupError::unavailable)?;
+        log.finish_restore(sealed, now).map_err(BackupError::unavailable)?;
     }
     Ok(log)
 }

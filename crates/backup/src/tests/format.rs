@@ -11,7 +11,6 @@ use super::*;
 use crate::Point;
 use crate::catalog::PartitionChange;
 use crate::extent::PackId;
-use crate::protocol::EarlierBackup;
 use crate::restore::decode_record;
 use crate::timeline::TimeStep;
 
@@ -136,8 +135,8 @@ fn the_name_clock_and_collection_objects_of_0_2_0_are_read() {
     }
     let repository = block_on(backup.repository.location.find(Some("source"))).unwrap();
 
-    let earlier = block_on(repository.record_name("kafka.main")).unwrap();
-    assert_eq!(earlier, [EarlierBackup { cluster_id: "other".into(), is_named: true }]);
+    let named = block_on(repository.location.named_backups(|name| name == Some("kafka.main"))).unwrap();
+    assert_eq!(Vec::from_iter(named.iter().map(|backup| &*backup.cluster_id)), ["other"]);
 
     let step = |sequence, from, to| TimeStep {
         from: TimestampMs(from),

@@ -7,7 +7,7 @@ use ottla_wire::records::metadata::RemoveTopicRecord;
 
 use super::cluster::BROKER;
 use super::*;
-use crate::restore::TopicRestore;
+use crate::restore::{TenantGrant, TopicRestore};
 use crate::{TimeStep, time};
 
 fn delete_topic(backup: &mut BackupFixture) {
@@ -18,11 +18,9 @@ fn delete_topic(backup: &mut BackupFixture) {
 
 /// The point that a restore of `t` uses, and its warnings.
 fn undelete(backup: &BackupFixture, point: RestorePointSelector) -> (PointId, String) {
-    let request =
-        TopicRestore { source: None, topic: "t".into(), new_name: "t".into(), point, group_offsets: false };
+    let request = TopicRestore { topic: "t".into(), new_name: "t".into(), point, ..TopicRestore::default() };
     let planned =
-        block_on(backup.repository.plan_topic(&request, Uuid::from_bytes([9; 16]), RESTORE_OPTIONS, None))
-            .unwrap();
+        block_on(backup.repository.plan_topic(&request, Uuid::from_bytes([9; 16]), RESTORE_OPTIONS)).unwrap();
     (planned.plan.point, planned.warnings.concat())
 }
 
@@ -69,14 +67,14 @@ fn a_tenant_restores_no_point_from_before_its_grant() {
         (last_partial, partial, None),
     ] {
         let request = TopicRestore {
-            source: None,
             topic: "t".into(),
             new_name: "t".into(),
             point,
-            group_offsets: false,
+            tenant: Some(TenantGrant { prefix: "t".into(), granted_at: grant.time }),
+            ..TopicRestore::default()
         };
         let id = Uuid::from_bytes([9; 16]);
-        match block_on(backup.repository.plan_topic(&request, id, RESTORE_OPTIONS, Some(grant.time))) {
+        match block_on(backup.repository.plan_topic(&request, id, RESTORE_OPTIONS)) {
             Ok(planned) => assert_eq!(Some(planned.plan.point), expected),
             Err(error) => {
                 assert!(

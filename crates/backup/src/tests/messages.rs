@@ -12,7 +12,7 @@ use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use super::*;
 use crate::extent::{AbortedRange, OpenTransaction};
 use crate::protocol::*;
-use crate::restore::{GroupOffset, RestoredTopic};
+use crate::restore::{GroupOffset, RestoredTopic, TenantGrant};
 use crate::state::{LostRange, PlanId, StateEntry};
 use crate::upload::{LogRange, TaskOutcome, UploadRequest, UploadTask, UploadWork};
 use crate::{Extent, PackId};
@@ -44,18 +44,29 @@ fn field(hex: &str) -> RawTaggedField {
     RawTaggedField { tag: 20_311, data: [&b"OTBK"[..], &crc32c(&body).to_be_bytes(), &body].concat().into() }
 }
 
+/// The fields that release 0.3.0 reads.
+fn released(fields: Vec<RawTaggedField>) -> Vec<RawTaggedField> {
+    fields.into_iter().filter(|field| field.tag != ottla_wire::private_tags::BACKUP_JSON).collect()
+}
+
+fn response_with(unknown_tagged_fields: Vec<RawTaggedField>) -> DescribeClusterResponse {
+    DescribeClusterResponse { unknown_tagged_fields, ..Default::default() }
+}
+
 #[track_caller]
 fn assert_request(request: impl BackupCall, hex: &str) {
     let golden = DescribeClusterRequest { unknown_tagged_fields: vec![field(hex)], ..Default::default() };
-    assert_eq!(request.into_kafka(), golden);
-    assert_eq!(BackupRequest::from_kafka(&golden).unwrap().wrap(), golden);
+    assert_eq!(released(request.into_kafka().unknown_tagged_fields), [field(hex)]);
+    assert_eq!(
+        released(BackupRequest::from_kafka(&golden).unwrap().wrap().unknown_tagged_fields),
+        [field(hex)]
+    );
 }
 
 #[track_caller]
 fn assert_response<C: BackupCall>(result: Result<C::Response, BackupError>, hex: &str) {
-    let golden = DescribeClusterResponse { unknown_tagged_fields: vec![field(hex)], ..Default::default() };
     assert_eq!(C::respond(&result).unknown_tagged_fields[0], field(hex));
-    assert_eq!(C::respond(&C::result_of(&golden)), C::respond(&result));
+    assert_eq!(C::respond(&C::result_of(&response_with(vec![field(hex)]))), C::respond(&result));
 }
 
 #[test]
@@ -67,7 +78,10 @@ fn frame_and_error_encodings_are_stable() {
     assert_response::<StatusRequest>(Err(BackupError::Unavailable("a".into())), "01 00 01 61");
     assert_response::<StatusRequest>(Err(BackupError::Refused("a".into())), "01 01 01 61");
     assert_response::<StatusRequest>(Err(BackupError::Damaged("a".into())), "01 02 01 61");
-    assert_eq!(failure(BackupError::Fenced("a".into())).unknown_tagged_fields, [field("01 03 01 61")]);
+    assert_eq!(
+        released(failure(BackupError::Fenced("a".into())).unknown_tagged_fields),
+        [field("01 03 01 61")]
+    );
 }
 
 #[test]
@@ -165,19 +179,29 @@ fn restore_encodings_are_stable() {
         topic: "t".into(),
         new_name: "b".into(),
         point: RestorePointSelector { time: Some(TimestampMs(3)), allows_partial: false },
-        group_offsets: true,
+        group_offsets: Some(true),
+        ..TopicRestore::default()
     };
-    assert_request(DamagedTopicRestore(request.clone()), "0c 01 01 61 01 74 01 62 01 06 00 01");
-    let for_tenant =
-        TenantTopicRestore { restore: request.clone(), allows_damaged: true, granted_at: TimestampMs(2) };
-    assert_request(for_tenant, "12 01 01 61 01 74 01 62 01 06 00 01 01 04");
+    let damaged = TopicRestore { allows_damaged: true, ..request.clone() };
+    assert_request(damaged.clone(), "0c 01 01 61 01 74 01 62 01 06 00 01");
+    let tenant = Some(TenantGrant { prefix: "a.".into(), granted_at: TimestampMs(2) });
+    let for_tenant = TopicRestore { tenant, ..damaged };
+    assert_eq!(
+        released(for_tenant.clone().into_kafka().unknown_tagged_fields),
+        [],
+        "0.3.0 would reset all groups"
+    );
+    assert_request(
+        TopicRestore { group_offsets: None, ..for_tenant },
+        "12 01 01 61 01 74 01 62 01 06 00 00 01 04",
+    );
     assert_request(request, "08 01 01 61 01 74 01 62 01 06 00 01");
     let restored = TopicRestored {
         point: TimestampMs(1),
         bytes: 3,
         hold_until: TimestampMs(4),
         groups: vec![("g".into(), true)],
-        details: RestoreDetails::default(),
+        ..TopicRestored::default()
     };
     assert_response::<TopicRestore>(Ok(restored), "00 02 03 08 01 01 67 01");
 }
@@ -194,7 +218,7 @@ fn status_encoding_is_stable() {
         downloading: vec!["t".into()],
         remaining_bytes: 9,
         download_problem: Some(BackupError::Damaged("c".into())),
-        details: StatusDetails::default(),
+        ..BackupStatus::default()
     };
 
     assert_request(StatusRequest, "09");
@@ -220,8 +244,9 @@ fn details_are_sent_in_a_separate_tagged_field() {
     use ProblemKind::{CollectionFailing, LowMemory, MissingPacks, NoCompletePoint, StalePoint, WrongClock};
 
     let lost = vec![LostRange { topic: "t".into(), partition: 1, offsets: Offset(2)..Offset(3) }];
-    let restored = RestoreDetails { warnings: vec!["a".into()], lost: lost.clone() };
-    assert_eq!(crate::encode(&restored), field("01 01 61 01 01 74 02 04 06").data);
+    let restored = TopicRestored { warnings: vec!["a".into()], lost: lost.clone(), ..Default::default() };
+    let details = &TopicRestore::respond(&Ok(restored)).unknown_tagged_fields[1];
+    assert_eq!(details.data, field("01 01 61 01 01 74 02 04 06").data);
 
     let kinds = [NoCompletePoint, StalePoint, MissingPacks, WrongClock, CollectionFailing, LowMemory];
     assert_eq!(crate::encode(&kinds), field("00 01 02 03 04 05").data);
@@ -229,9 +254,16 @@ fn details_are_sent_in_a_separate_tagged_field() {
 
     let problems = [(WrongClock, "a".to_owned())].into();
     let holds = [("t".to_owned(), TimestampMs(4))].into();
-    let details = StatusDetails { is_enabled: true, point_age_ms: 7, index_bytes: 8, problems, lost, holds };
-    let status = Ok(BackupStatus { details, ..BackupStatus::default() });
-    let response = StatusRequest::respond(&status);
+    let status = Ok(BackupStatus {
+        is_enabled: true,
+        point_age_ms: 7,
+        index_bytes: 8,
+        problems,
+        lost,
+        holds,
+        ..Default::default()
+    });
+    let response = response_with(released(StatusRequest::respond(&status).unknown_tagged_fields));
     let second =
         RawTaggedField { tag: 20_312, ..field("01 07 08 01 03 01 61 01 01 74 02 04 06 01 01 74 08") };
     assert_eq!(response.unknown_tagged_fields, [field("00 00 00 00 00 00 00 00 00 00"), second]);
@@ -254,18 +286,21 @@ fn restored_topic_request_encodings_are_stable() {
 #[test]
 fn name_request_encoding_is_stable() {
     assert_request(SetBackupNameRequest("a".to_owned()), "10 01 61");
-    let earlier = EarlierBackup { cluster_id: "b".to_owned(), is_named: true };
-    assert_response::<SetBackupNameRequest>(Ok(vec![earlier]), "00 01 01 62 01");
+    assert_response::<SetBackupNameRequest>(Ok(()), "00 00");
+    let with_earlier_backup = response_with(vec![field("00 01 01 62 01")]);
+    assert_eq!(SetBackupNameRequest::result_of(&with_earlier_backup), Ok(()));
 }
 
 #[test]
 fn later_problems_are_sent_by_code_and_unknown_codes_are_skipped() {
     let problems = [(ProblemKind::PointsDamaged, "a".to_owned())].into();
-    let status =
-        Ok(BackupStatus { details: StatusDetails { problems, ..Default::default() }, ..Default::default() });
-    let mut response = StatusRequest::respond(&status);
+    let status = Ok(BackupStatus { problems, ..Default::default() });
+    let respond = |status: &Result<BackupStatus, BackupError>| {
+        response_with(released(StatusRequest::respond(status).unknown_tagged_fields))
+    };
+    let mut response = respond(&status);
 
-    let healthy = StatusRequest::respond(&Ok(BackupStatus::default()));
+    let healthy = respond(&Ok(BackupStatus::default()));
     let third = |hex| RawTaggedField { tag: 20_313, ..field(hex) };
     assert_eq!(
         response.unknown_tagged_fields,
@@ -288,4 +323,21 @@ fn store_check_encoding_is_stable() {
     assert_request(StoreCheckRequest { location: "a".to_owned(), nonce: 7 }, "11 01 61 07");
     assert_response::<StoreCheckRequest>(Ok(None), "00 00");
     assert_response::<StoreCheckRequest>(Ok(Some(BackupError::Damaged("a".into()))), "00 01 02 01 61");
+}
+
+#[test]
+fn a_json_response_can_grow_but_a_request_with_an_unknown_limit_is_refused() {
+    let json = |text: &'static str| vec![RawTaggedField { tag: 20_314, data: text.into() }];
+
+    let response =
+        response_with(json(r#"{"Ok": {"is_enabled": true, "later": 1, "problems": {"Later": "a"}}}"#));
+    let status = StatusRequest::result_of(&response).unwrap();
+    assert!(status.is_enabled && status.problems.contains_key(&ProblemKind::Unknown));
+
+    let request = |text| DescribeClusterRequest { unknown_tagged_fields: json(text), ..Default::default() };
+    BackupRequest::from_kafka(&request(r#"{"RestoreTopic": {"topic": "t"}}"#)).unwrap();
+    assert_fails(
+        BackupRequest::from_kafka(&request(r#"{"RestoreTopic": {"later": 1}}"#)),
+        &["same Ottla release"],
+    );
 }

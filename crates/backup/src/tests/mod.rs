@@ -17,6 +17,7 @@ mod messages;
 mod naming;
 mod objects;
 mod outdated;
+mod recovery;
 mod scale;
 mod stalls;
 mod store;

@@ -3,21 +3,27 @@
 use super::*;
 
 #[test]
-fn an_empty_cluster_finds_the_backups_with_its_name_or_without_one() {
+fn backups_are_found_by_name_and_superseded_by_their_restores() {
     let mut unnamed = BackupFixture::new(1, settings());
     unnamed.create_point();
-    let start = |id: &str, name: &str, parent: Option<&str>| {
-        let repository = unnamed.repository.location.repository(id);
+    let location = &unnamed.repository.location;
+    for (id, name, parent) in [
+        ("first", "shop.demo", None),
+        ("other", "shop.demo-2", None),
+        ("restored", "shop.demo", Some("first")),
+    ] {
+        let repository = location.repository(id);
         block_on(repository.register(parent.map(str::to_owned))).unwrap();
-        let backups = block_on(repository.record_name(name)).unwrap();
-        Vec::from_iter(backups.iter().map(|backup| format!("{} {}", backup.cluster_id, backup.is_named)))
+        block_on(repository.record_name(name)).unwrap();
+    }
+    let find = |wanted| {
+        let backups = block_on(location.named_backups(|name| name == wanted)).unwrap();
+        Vec::from_iter(backups.iter().map(|backup| format!("{} {}", backup.cluster_id, backup.is_superseded)))
     };
 
-    assert_eq!(start("first", "shop.demo", None), ["source false"]);
-    assert!(start("source", "shop.demo-2", None).is_empty());
-    assert!(start("first", "shop.demo", None).is_empty());
-    assert_eq!(start("empty", "shop.demo", None), ["first true"]);
-    assert!(start("restored", "shop.demo", Some("first")).is_empty());
+    assert_eq!(find(Some("shop.demo")), ["first true", "restored false"]);
+    assert_eq!(find(None), ["source false"]);
+    assert!(find(Some("shop")).is_empty());
 }
 
 #[test]

@@ -18,8 +18,9 @@ const POINTS_PER_HOUR: u64 = 720;
 /// Runs a broker's restore steps up to serving a fetch of the oldest record.
 async fn restore_until_first_fetch(repository: &Repository, choice: RestorePointSelector) {
     let catalog = repository.choose(choice).await.unwrap().catalog;
-    let mut plan = repository.plan_cluster(&catalog, RESTORE_OPTIONS).await.unwrap();
-    plan.revoked = repository.revoked_after(&catalog).await.unwrap();
+    let recovery = repository.recovery(&catalog, false).await.unwrap();
+    let options = crate::restore::RecoveryOptions { has_offset_gap: true, default_retention: [i64::MAX; 2] };
+    let plan = repository.plan_recovery((&catalog, &recovery), RESTORE_OPTIONS, options).await.unwrap();
     repository.store_plan(7, &plan).await.unwrap();
     drop((catalog, plan));
 

@@ -76,8 +76,9 @@ fn is_listener_security_key(key: &str) -> bool {
 }
 
 fn belongs_in_file(key: &str) -> bool {
-    const OTHERS: [&str; 6] = [
+    const OTHERS: [&str; 7] = [
         authorizer::CLASS,
+        authorizer::DENIED_USERS,
         authorizer::PERMISSIVE,
         "connections.max.reauth.ms",
         "listener.security.protocol.map",

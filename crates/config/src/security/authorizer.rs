@@ -6,6 +6,7 @@ use crate::reader::Reader;
 
 pub(crate) const CLASS: &str = "authorizer.class.name";
 /// Enables permissive mode, in which the authorizer reports denials without enforcing them.
+pub(crate) const DENIED_USERS: &str = "ottla.authorizer.denied.users";
 pub(crate) const PERMISSIVE: &str = "ottla.authorizer.trial.enable";
 /// Kafka's KRaft authorizer, the only one supported.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -15,6 +16,8 @@ const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 pub struct AuthorizerConfig {
     /// `super.users`: principals in the form `Type:name`.
     pub super_users: Vec<String>,
+    /// `ottla.authorizer.denied.users`, in the same form.
+    pub denied_users: Vec<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_without_acls: bool,
     /// `ottla.authorizer.trial.enable`: permissive mode, which allows requests that the ACLs deny.
@@ -31,23 +34,31 @@ pub(crate) fn unsupported_reason(class: &str) -> Option<String> {
 /// Reads the authorizer's settings. Returns `None` if authorization is disabled.
 ///
 /// # Errors
-/// A super user is not in the form `Type:name`.
+/// A user is not in the form `Type:name`.
 pub(crate) fn authorizer(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, ConfigError> {
     let settings = read.0;
     if settings.text(CLASS).is_none_or(str::is_empty) {
         return Ok(None);
     }
 
-    let text = |key| settings.text(key).unwrap_or_default();
-    let users = text(SUPER_USERS).split(';').map(str::trim).filter(|user| !user.is_empty());
-    let super_users: Vec<_> = users.map(str::to_owned).collect();
-    if let Some(user) = super_users.iter().find(|user| !user.contains(':')) {
-        return Err(
-            read.invalid(SUPER_USERS, format!("{user:?} is not of the form Type:name, such as User:admin"))
-        );
-    }
-
     // As in Java, anything other than "true" is false.
-    let allows_without_acls = text(ALLOW_WITHOUT_ACLS).trim().eq_ignore_ascii_case("true");
-    Ok(Some(AuthorizerConfig { super_users, allows_without_acls, is_permissive: read.flag(PERMISSIVE) }))
+    let allows_without_acls =
+        settings.text(ALLOW_WITHOUT_ACLS).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
+    Ok(Some(AuthorizerConfig {
+        super_users: principals(read, SUPER_USERS)?,
+        denied_users: principals(read, DENIED_USERS)?,
+        allows_without_acls,
+        is_permissive: read.flag(PERMISSIVE),
+    }))
+}
+
+fn principals(read: &Reader<'_>, key: &'static str) -> Result<Vec<String>, ConfigError> {
+    let users = read.0.text(key).unwrap_or_default().split(';').map(str::trim);
+    let users: Vec<_> = users.filter(|user| !user.is_empty()).map(str::to_owned).collect();
+    match users.iter().find(|user| !user.contains(':')) {
+        Some(user) => {
+            Err(read.invalid(key, format!("{user:?} is not of the form Type:name, such as User:admin")))
+        }
+        None => Ok(users),
+    }
 }

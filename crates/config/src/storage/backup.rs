@@ -28,6 +28,10 @@ pub struct BackupConfig {
     pub retention_ms: i64,
     /// `ottla.backup.exclude.topics`.
     pub excluded_topics: Option<String>,
+    /// `ottla.backup.name`: a cluster that has never served looks for a backup with this name.
+    pub name: Option<String>,
+    /// `ottla.backup.start.empty`.
+    pub starts_empty: bool,
 }
 
 /// `ottla.restore.*`.
@@ -52,6 +56,14 @@ pub struct RestoreConfig {
     pub allows_damaged: bool,
     /// `ottla.restore.allow.without.acls`.
     pub allows_without_acls: bool,
+    /// `ottla.restore.allow.revoked`.
+    pub allows_revoked: bool,
+    /// `ottla.restore.allow.weaker.settings`.
+    pub allows_weaker_settings: bool,
+    /// `ottla.restore.offset.gap`.
+    pub has_offset_gap: bool,
+    /// `ottla.backup.protections`, in JSON. With the prefix `ottla.restore`, release 0.3.0 would not start.
+    pub protections: Option<String>,
     /// `ottla.restore.drill`: whether this is the temporary broker of a test restore.
     pub is_test_restore: bool,
 }
@@ -64,6 +76,8 @@ impl BackupConfig {
             interval_ms: read.number("ottla.backup.interval.ms"),
             retention_ms: read.number("ottla.backup.retention.ms"),
             excluded_topics: non_empty(read, "ottla.backup.exclude.topics"),
+            name: non_empty(read, "ottla.backup.name"),
+            starts_empty: read.flag("ottla.backup.start.empty"),
         }
     }
 }
@@ -82,6 +96,10 @@ impl RestoreConfig {
             allows_outdated: read.flag("ottla.restore.allow.outdated"),
             allows_damaged: read.flag("ottla.restore.allow.damaged"),
             allows_without_acls: read.flag("ottla.restore.allow.without.acls"),
+            allows_revoked: read.flag("ottla.restore.allow.revoked"),
+            allows_weaker_settings: read.flag("ottla.restore.allow.weaker.settings"),
+            has_offset_gap: read.flag("ottla.restore.offset.gap"),
+            protections: non_empty(read, "ottla.backup.protections"),
             is_test_restore: read.flag("ottla.restore.drill"),
         }
     }

@@ -73,7 +73,7 @@ pub(super) fn prerequisites(key: &str) -> Vec<(&'static str, &'static str)> {
         "ottla.sasl.plain.scram.credentials" => {
             vec![listeners("PLAINTEXT://:9092,SASL_PLAINTEXT://:9095"), ("sasl.enabled.mechanisms", "PLAIN")]
         }
-        "ottla.authorizer.trial.enable" => {
+        "ottla.authorizer.trial.enable" | "ottla.authorizer.denied.users" => {
             vec![("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")]
         }
         _ if key.ends_with(".impl.prefix") => {

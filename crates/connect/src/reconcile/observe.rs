@@ -12,6 +12,7 @@ use crate::{
     workers::{
         access::Login,
         admission::Admission,
+        hold,
         rollout::{Health, Worker},
         spec::{self, AppliedSpec},
     },
@@ -79,7 +80,7 @@ impl ConnectLoop {
         let listing = self.list_connectors(&workers).await;
 
         // The metadata is taken after the slow requests, so that it is recent.
-        let (cluster, stop, kafka) = self.look_up_cluster(connect);
+        let (cluster, stop, kafka) = self.look_up_cluster(connect, applied.as_ref());
         if kafka.is_err() {
             self.monitor.forget_stalls();
         }
@@ -133,6 +134,7 @@ impl ConnectLoop {
     fn look_up_cluster(
         &self,
         connect: &KafkaConnect,
+        applied: Option<&AppliedSpec>,
     ) -> (Option<Box<KafkaCluster>>, Option<Outcome>, Result<AdmittedCluster, Blocker>) {
         let namespace = connect.cluster_namespace();
         let name = &connect.spec.cluster;
@@ -161,6 +163,12 @@ impl ConnectLoop {
             }
             ClusterLookup::Found(cluster, view) => {
                 let kafka = view.ok_or_else(not_ready).and_then(|view| self.admit(connect, view));
+                let admitted = kafka.as_ref().ok();
+                if let Some(held) = admitted.and_then(|it| hold::check(connect, applied, &cluster, &*it.view))
+                {
+                    return (Some(cluster), Some(held.clone()), Err(held.into()));
+                }
+
                 // A tenant controls the topics of these workers, so they must not keep running.
                 let exposure = match &kafka {
                     Err(Blocker::Problem(outcome)) if !connect.belongs_to_tenant() => {

@@ -103,7 +103,8 @@ impl Harness {
     pub fn apply(&self, kind: Kind, name: &str, spec: &Value) {
         let mut world = self.world();
         for topic in json::items(spec, "/writes").iter().filter_map(Value::as_str) {
-            let facts = TopicFacts { id: topic.to_owned(), partitions: 1, is_compacted: false };
+            let facts =
+                TopicFacts { id: topic.to_owned(), partitions: 1, is_compacted: false, is_restored: false };
             world.kafka.data.topics.insert(topic.to_owned(), facts);
         }
 

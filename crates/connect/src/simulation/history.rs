@@ -265,6 +265,10 @@ impl History {
         let mut world = self.harness.world();
         world.kafka.data = self.backup.clone();
         world.kafka.state = ClusterState::Running;
+        drop(world);
+
+        self.harness.run_for(self.pick(&[0, 30]));
+        self.harness.world().kafka.resumed_epoch += 1;
     }
 
     /// Keeps what an export or Git has: specs, labels and the Secrets that nothing owns. A tenant has only

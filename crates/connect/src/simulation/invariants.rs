@@ -116,6 +116,11 @@ impl World {
         if let Some((host, _)) = self.workers.iter().find(|(_, process)| process.epoch != self.kafka.epoch) {
             self.violate(format!("6: {host} has outlived a restore"));
         }
+        if self.kafka.resumed_epoch != self.kafka.epoch && !self.workers.is_empty() {
+            self.violate(
+                "6: a worker starts on the restored cluster before the user has resumed it".to_owned(),
+            );
+        }
         if self.now > self.checks.access_disturbed_until {
             self.check_running_tasks_have_acls();
         }

@@ -17,10 +17,14 @@ pub fn cluster(epoch: u32, is_hibernated: bool) -> KafkaCluster {
         "mode": if is_hibernated { "hibernated" } else { "running" },
         "nodePools": [],
         "listeners": [listener],
+        "restore": (epoch > 0).then(|| json!({"store": "main"})),
         "authorization": {"type": "simple", "superUsers": ["kafka.admin"]},
     });
     let metadata = json!({"namespace": CLUSTER_NAMESPACE, "name": "demo", "uid": format!("cluster-{epoch}")});
-    serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
+    serde_json::from_value(
+        json!({"metadata": metadata, "spec": spec, "status": {"clusterId": format!("id-{epoch}")}}),
+    )
+    .unwrap()
 }
 
 /// The spec of a `KafkaConnect`.

@@ -9,7 +9,7 @@
 //! 4. A connector has its ACLs from before its config is sent until its tasks have stopped. A tenant's user
 //!    never asks for an ACL outside its prefix.
 //! 5. A connector is not `Ready` for long while it does not match its spec.
-//! 6. No worker from before a restore reaches the restored cluster.
+//! 6. No worker from before a restore reaches the restored cluster, and none starts before it is resumed.
 //! 7. Once edits and faults stop, everything matches its spec, and the operator stops writing.
 
 mod api_server;

@@ -315,6 +315,7 @@ impl World {
                     id: self.now.to_string(),
                     partitions: json::parse(&topic, "/spec/partitions").unwrap(),
                     is_compacted: topic["spec"]["config"]["cleanup.policy"] == "compact",
+                    is_restored: false,
                 },
             );
         }

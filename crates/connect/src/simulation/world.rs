@@ -62,6 +62,8 @@ pub struct Kafka {
     pub state: ClusterState,
     /// Counts the restores. Each gives the `KafkaCluster` a new UID.
     pub epoch: u32,
+    /// The last restore after which the user has resumed the connectors.
+    pub resumed_epoch: u32,
     pub data: KafkaData,
     pub is_grant_revoked: bool,
     /// Topics outside the tenant's prefix that it may read.
@@ -251,10 +253,11 @@ impl Host for SimulatedHost {
             grant: (!kafka.is_grant_revoked).then(|| SimulatedGrant(kafka.shared_topics.clone())),
         };
         let view = (kafka.state == ClusterState::Running).then(|| Box::new(view) as _);
-        ClusterLookup::Found(
-            Box::new(manifests::cluster(kafka.epoch, kafka.state == ClusterState::Hibernated)),
-            view,
-        )
+        let mut cluster = manifests::cluster(kafka.epoch, kafka.state == ClusterState::Hibernated);
+        let resumed_on =
+            (ottla_api::connect::names::RESUMED_ON.to_owned(), format!("id-{}", kafka.resumed_epoch));
+        cluster.metadata.annotations = Some([resumed_on].into());
+        ClusterLookup::Found(Box::new(cluster), view)
     }
 
     fn group_lags(&self, _: &str, _: &str) -> LocalBoxFuture<'_, Option<Rc<GroupLags>>> {

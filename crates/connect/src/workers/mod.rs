@@ -2,12 +2,13 @@
 
 pub mod access;
 pub mod admission;
+pub mod hold;
 pub mod launch;
 pub mod objects;
 pub mod pod;
 pub mod properties;
 pub mod rollout;
 pub mod spec;
-mod template;
+pub mod template;
 #[cfg(test)]
 mod tests;

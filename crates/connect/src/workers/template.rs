@@ -108,6 +108,11 @@ fn metadata(input: &TemplateInput<'_>) -> Value {
     json!({"labels": labels, "annotations": annotations})
 }
 
+/// The group of the worker whose pod has these annotations.
+pub fn group_id_of(annotations: &std::collections::BTreeMap<String, String>) -> Option<&str> {
+    annotations.get(&file_annotation(WORKER_FILE))?.lines().find_map(|line| line.strip_prefix("group.id="))
+}
+
 fn file_annotation(file: &str) -> String {
     format!("ottla.dev/{file}")
 }

@@ -10,11 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_api::names::OWNER;
 use serde_json::Value;
 
-use crate::object::{TENANT, TOPIC, USER, kind, kind_and_name, name, remove, text};
-
-/// For each kind, the field that has its name in Kafka.
-const KAFKA_NAME_FIELDS: [(&str, &str); 3] =
-    [(TOPIC, "/spec/topicName"), (TENANT, "/spec/prefix"), (USER, "/spec/userName")];
+use crate::object::{kafka_name, kind, kind_and_name, remove, text};
 
 /// Removes the owner annotation from each conflicting resource in `exported`, and returns warnings.
 pub(super) fn clear_conflicting_owners(exported: &mut [Value], existing: &[Value]) -> Vec<String> {
@@ -41,16 +37,12 @@ pub(super) fn clear_conflicting_owners(exported: &mut [Value], existing: &[Value
 
 /// Whether two versions of a resource specify the same cluster and the same name in Kafka.
 pub(super) fn have_same_kafka_identity(left: &Value, right: &Value) -> bool {
-    let agree = |field: &str| text(left, field) == text(right, field);
-    agree("/spec/cluster") && KAFKA_NAME_FIELDS.into_iter().all(|(_, field)| agree(field))
+    text(left, "/spec/cluster") == text(right, "/spec/cluster") && kafka_name(left) == kafka_name(right)
 }
 
 /// The kind, the cluster, and the name in Kafka.
 fn kafka_identity(resource: &Value) -> Option<[String; 3]> {
-    let (_, field) = KAFKA_NAME_FIELDS.into_iter().find(|(field_kind, _)| *field_kind == kind(resource))?;
-
-    let kafka_name = Some(text(resource, field)).filter(|value| !value.is_empty()).unwrap_or(name(resource));
-    Some([kind(resource), text(resource, "/spec/cluster"), kafka_name].map(str::to_owned))
+    Some([kind(resource), text(resource, "/spec/cluster"), kafka_name(resource)?].map(str::to_owned))
 }
 
 #[cfg(test)]
@@ -58,6 +50,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::object::{TENANT, TOPIC, USER};
 
     #[test]
     fn identity_depends_on_the_cluster_and_the_name_in_kafka() {

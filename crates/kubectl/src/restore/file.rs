@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ottla_convert::Input;
+use ottla_definition::portable::to_portable;
 use serde_json::Value;
 
 use super::RestoreError;
-use crate::export::to_portable;
 use crate::object::{
     CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, STORE, TENANT, TOPIC, USER, has_field, kind,
     kind_and_name, name, remove, set_secret_text,
@@ -94,7 +94,7 @@ fn only_cluster(items: &[Value]) -> Result<&Value, String> {
 }
 
 /// Normalizes a Secret's data to the form that the API server returns, so that it can be compared.
-fn normalize_data(secret: &mut Value) -> Result<(), String> {
+pub fn normalize_data(secret: &mut Value) -> Result<(), String> {
     let title = kind_and_name(secret);
     if let Some(Value::Object(plain)) = remove(secret, "", "stringData") {
         for (key, value) in plain {

@@ -1,28 +1,34 @@
-//! Plans `kubectl ottla restore cluster`. Only `command` does I/O.
+//! Plans `kubectl ottla restore cluster`. The plan itself does no I/O.
 //!
 //! All checks run before the first write, and nothing is deleted. The `KafkaCluster` is written last, so an
 //! interrupted restore can be rerun, and the operator never acts on a partially applied export.
 
 pub(crate) mod command;
 mod conflicts;
+pub(crate) mod connectors;
 mod file;
+mod from_backup;
+mod reader;
+mod rehearsal;
 mod secrets;
+mod store;
 mod tenant_record;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_api::cluster::state_listener_security;
-use ottla_api::export::{RESTORE_CAS, ca_secrets, retention_settings};
+use ottla_api::export::{RESTORE_CAS, ca_secrets};
 use ottla_api::names::{self, OWNER};
 use ottla_api::user::EXPORTED_AT;
+use ottla_definition::portable::{to_portable, with_explicit_group};
+use ottla_definition::secrets::ca_fingerprints;
 use serde_json::Value;
 
 use self::file::ExportFile;
 use self::secrets::SecretComparison;
-use crate::export::{ca_fingerprints, to_portable, with_explicit_group};
 use crate::object::{
-    CONFIG_MAP, TENANT, TOPIC, USER, annotate, annotation, has_field, is_terminating, kind, kind_and_name,
-    label, list, name, remove, set, text,
+    CONFIG_MAP, TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating, kind,
+    kind_and_name, label, name, remove, set, text,
 };
 
 /// The maximum number of conflicting Secrets that an error lists.
@@ -35,8 +41,8 @@ const UNKNOWN_EXPORT_TIME: &str = "1970-01-01T00:00:00Z";
 pub struct RestoreOptions {
     /// How to handle existing Secrets that conflict with the export.
     pub secrets: SecretPolicy,
-    /// Overrides `spec.restore.time`.
-    pub time: Option<String>,
+    /// Whether the objects are the backup's own definition, which is as new as its topics' configs.
+    pub is_from_backup: bool,
 }
 
 /// How to handle an existing Secret whose CA or credential differs from the export.
@@ -67,7 +73,7 @@ pub struct RestorePlan {
 pub enum RestoreStep {
     /// Creates this object.
     Create(Value),
-    /// Updates labels, annotations and data. The object has the resource version that was checked.
+    /// Updates labels, annotations, data and `spec.restore`. The object has the resource version that was checked.
     Replace(Value),
 }
 
@@ -117,6 +123,8 @@ impl RestorePlan {
 enum TargetState {
     /// No cluster exists, or only a `KafkaCluster` that is waiting to start this restore.
     Free,
+    /// A cluster that has never served, because it has found a backup with its name or is looking for one.
+    Held,
     /// This restore has started.
     Restoring,
     /// Another cluster, or its PVCs.
@@ -141,7 +149,10 @@ pub fn plan(
     let secrets = SecretComparison::new(&file, &live_objects);
     let state = target_state(&file.cluster, &live_objects);
 
-    let blockers = find_blockers(&file, &live_objects, state, options.secrets);
+    // No client can depend on the Secrets that a held cluster has generated.
+    let is_unused = state == TargetState::Held && options.secrets == SecretPolicy::Fail;
+    let policy = if is_unused { SecretPolicy::Replace } else { options.secrets };
+    let blockers = find_blockers(&file, &live_objects, state, policy);
     if !blockers.is_empty() {
         return Err(RestoreError::Refused(blockers));
     }
@@ -149,13 +160,7 @@ pub fn plan(
     let mut plan = RestorePlan {
         cluster: name(&file.cluster).to_owned(),
         steps: Vec::new(),
-        warnings: [
-            missing_cas(&file),
-            conflict_warnings,
-            Vec::from_iter(super_users_warning(&file, &live_objects)),
-            Vec::from_iter(retention_warning(&file, &live_objects)),
-        ]
-        .concat(),
+        warnings: [missing_cas(&file), conflict_warnings].concat(),
     };
     if state == TargetState::Restoring {
         // A missing resource may have been deleted on purpose since the restore started.
@@ -168,12 +173,8 @@ pub fn plan(
 
     let (cas, others): (Vec<&Value>, Vec<&Value>) =
         file.secrets.iter().partition(|secret| secrets.is_ca(secret));
-    let restored_passwords: BTreeSet<&str> = others
-        .iter()
-        .copied()
-        .filter(|secret| secrets.writes_password(secret, options.secrets))
-        .map(name)
-        .collect();
+    let restored_passwords: BTreeSet<&str> =
+        others.iter().copied().filter(|secret| secrets.writes_password(secret, policy)).map(name).collect();
     let (existing, missing): (Vec<&Value>, Vec<&Value>) =
         file.resources.iter().partition(|resource| live_objects.find_matching(resource).is_some());
 
@@ -190,13 +191,13 @@ pub fn plan(
         }
     }
     for secret in others {
-        secrets.restore(secret, options.secrets, &mut plan);
+        secrets.restore(secret, policy, &mut plan);
     }
     plan.steps.extend(missing.into_iter().cloned().map(RestoreStep::Create));
 
     // The CA Secrets come after the other objects, because a cluster that is waiting for them starts as soon
     // as they exist.
-    let cas = Vec::from_iter(cas.into_iter().map(|ca| secrets.restore(ca, options.secrets, &mut plan)));
+    let cas = Vec::from_iter(cas.into_iter().map(|ca| secrets.restore(ca, policy, &mut plan)));
     let mut cluster = file.cluster.clone();
     annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(&plan.cluster, &cas));
     if live_objects.find_matching(&cluster).is_none() {
@@ -214,9 +215,6 @@ fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, Rest
         state_listener_security(spec);
     }
 
-    if let Some(time) = &options.time {
-        set(&mut file.cluster, &["spec", "restore", "time"], time.trim().into());
-    }
     let has_time = has_field(&file.cluster, "/spec/restore/time");
     if has_time && let Err(error) = ottla_backup::time::parse(text(&file.cluster, "/spec/restore/time")) {
         return Err(RestoreError::InvalidTime(error.to_string()));
@@ -226,7 +224,7 @@ fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, Rest
         // In a point-in-time restore, a user may be newer than the restore point. Its access is then missing
         // from the backup without having been revoked. The same goes for a topic's config.
         let needs_time = kind(resource) == TENANT || ([USER, TOPIC].contains(&kind(resource)) && !has_time);
-        if needs_time && annotation(resource, EXPORTED_AT).is_none() {
+        if needs_time && !options.is_from_backup && annotation(resource, EXPORTED_AT).is_none() {
             annotate(resource, EXPORTED_AT, UNKNOWN_EXPORT_TIME);
         }
     }
@@ -242,6 +240,11 @@ fn target_state(cluster: &Value, live_objects: &LiveObjects<'_>) -> TargetState 
     let Some(existing) = live_objects.find_matching(cluster) else {
         return if has_pvcs { TargetState::Occupied } else { TargetState::Free };
     };
+
+    let is_held = ["BackupExists", "BackupUnchecked"].iter().any(|reason| has_reason(existing, reason));
+    if is_held && !has_field(existing, "/spec/restore") {
+        return TargetState::Held;
+    }
 
     let fields = ["/spec/restore/store", "/spec/restore/clusterId", "/spec/restore/time"];
     if fields.iter().any(|field| text(existing, field) != text(cluster, field)) {
@@ -316,29 +319,6 @@ fn missing_cas(file: &ExportFile) -> Vec<String> {
         .collect()
 }
 
-/// The backup does not show whether a super user was removed after the export.
-fn super_users_warning(file: &ExportFile, live_objects: &LiveObjects<'_>) -> Option<String> {
-    let names = list(&file.cluster, "/spec/authorization/superUsers").iter().filter_map(Value::as_str);
-    let names = Vec::from_iter(names).join(", ");
-    (!names.is_empty() && live_objects.find_matching(&file.cluster).is_none()).then(|| {
-        format!(
-            "the export makes these names super users: {names}. If you removed one since, remove it from \
-             spec.authorization.superUsers again"
-        )
-    })
-}
-
-/// The backup does not show whether the cluster's retention was raised after the export.
-fn retention_warning(file: &ExportFile, live_objects: &LiveObjects<'_>) -> Option<String> {
-    let settings = retention_settings(file.cluster.get("spec")?).join("; ");
-    (!settings.is_empty() && live_objects.find_matching(&file.cluster).is_none()).then(|| {
-        format!(
-            "the export sets this retention, which can delete restored records: {settings}. If you changed \
-             it since, correct the KafkaCluster now, before its brokers start"
-        )
-    })
-}
-
 /// An existing resource keeps its spec, which may be newer than the export. `restored_passwords` names the
 /// Secrets that get their password from the export.
 fn restore_resource(
@@ -370,6 +350,11 @@ fn restore_resource(
         if let Some(value) = annotation(exported, key) {
             annotate(&mut desired, key, value);
         }
+    }
+
+    if let Some(restore) = exported.pointer("/spec/restore").filter(|_| !has_field(existing, "/spec/restore"))
+    {
+        set(&mut desired, &["spec", "restore"], restore.clone());
     }
 
     // Without the export time annotation, the operator would apply the exported password even if the backup

@@ -8,11 +8,11 @@ use ottla_api::export::{
 };
 use ottla_api::names;
 use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
+use ottla_definition::secrets::{is_generated, signing_ca};
 use serde_json::{Value, json};
 
 use super::file::ExportFile;
 use super::{LiveObjects, RestorePlan, RestoreStep, SecretPolicy};
-use crate::export::{is_generated, signing_ca};
 use crate::object::{kind_and_name, name, remove, secret_text, set, set_secret_text, text};
 
 const USER_PROVIDED_CA_FIELDS: [&str; 2] =

@@ -50,7 +50,8 @@ fn plan_restore(
     live_objects: &[Value],
     secrets: SecretPolicy,
 ) -> Result<RestorePlan, String> {
-    plan(items, live_objects, &RestoreOptions { secrets, time: None }).map_err(|error| error.to_string())
+    plan(items, live_objects, &RestoreOptions { secrets, is_from_backup: false })
+        .map_err(|error| error.to_string())
 }
 
 fn apply_steps(steps: &[RestoreStep], mut live_objects: Vec<Value>) -> Vec<Value> {
@@ -123,7 +124,7 @@ fn replace_backs_up_secrets_and_keeps_object_store_credentials() {
     for old in &empty[..4] {
         let copy = find(&objects, &format!("{}.replaced-", name(old)));
         assert_eq!(copy["data"], old["data"]);
-        assert!(!crate::export::is_generated("demo", copy));
+        assert!(!ottla_definition::secrets::is_generated("demo", copy));
     }
 }
 
@@ -352,29 +353,19 @@ fn reads_a_json_stream_unless_it_is_truncated() {
 }
 
 #[test]
-fn names_the_super_users_that_the_export_brings_back() {
-    let mut items = export();
-    assert_eq!(plan_restore(&items, &[], Fail).unwrap().warnings, Vec::<String>::new());
+fn a_cluster_that_has_never_served_gets_the_restore_and_the_old_secrets_on_its_pvcs() {
+    let with_reason = |reason: &str| {
+        let status = json!({"conditions": [{"reason": reason}]});
+        let cluster =
+            json!({"kind": CLUSTER, "metadata": {"name": "demo"}, "spec": {"backup": {}}, "status": status});
+        [secrets_of("generated"), vec![pvc(), cluster]].concat()
+    };
+    assert!(plan_restore(&export(), &with_reason("Ready"), Fail).unwrap_err().contains("already exist"));
 
-    items[5]["spec"]["authorization"] = json!({"superUsers": ["root", "CN=ops"]});
-    assert!(
-        plan_restore(&items, &[], Fail).unwrap().warnings.concat().contains("super users: root, CN=ops.")
-    );
-}
-
-#[test]
-fn names_the_retention_of_the_cluster_its_pools_and_its_nodes() {
-    let mut items = export();
-    let spec = &mut items[5]["spec"];
-    spec["config"] =
-        json!({"log.retention.bytes": 100, "log.retention.check.interval.ms": 5000, "num.partitions": 3});
-    spec["nodePools"] = json!([{"name": "main", "config": {"log.cleanup.policy": "delete"}}]);
-    spec["nodeConfig"] = json!([{"node": 2, "config": {"log.local.retention.ms": "5"}}]);
-
-    let warnings = plan_restore(&items, &[], Fail).unwrap().warnings.concat();
-    let expected = ": log.retention.bytes=100; log.cleanup.policy=delete on node pool main; \
-        log.local.retention.ms=5 on node 2.";
-    assert!(warnings.contains(expected), "{warnings}");
+    let objects = run_restore(&export(), with_reason("BackupExists"), Fail);
+    let cluster = objects.iter().find(|object| kind(object) == CLUSTER).unwrap();
+    assert_eq!(cluster["spec"], json!({"backup": {}, "restore": {"store": "main", "clusterId": "id"}}));
+    assert_eq!(secret_text(&objects[0], "ca.crt"), Some(pem("old")));
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //! users and connectors, with the advice from [`ottla_api::reasons`].
 
 use ottla_api::conditions::{self, ConditionType};
-use ottla_api::export::STARTED_EMPTY;
 use ottla_api::reasons::{NextStep, Reason};
 use ottla_backup::RESTORE_FAILURE_PREFIX;
 use regex::Regex;
@@ -61,12 +60,10 @@ fn report(
     dependents: &DependentResources,
     mut problems: Vec<Finding>,
 ) -> Vec<String> {
-    let (causes, others): (Vec<_>, Vec<_>) =
-        warnings(cluster, dependents).into_iter().partition(|warning| warning.starts_with(STARTED_EMPTY));
-
-    let mut lines = Vec::from_iter(causes.iter().map(|warning| format!("Warning: {warning}")));
-    if problems.is_empty() && causes.is_empty() {
-        let caveat = if others.is_empty() { "" } else { ", apart from the warnings below" };
+    let warnings = warnings(cluster, dependents);
+    let mut lines = Vec::new();
+    if problems.is_empty() {
+        let caveat = if warnings.is_empty() { "" } else { ", apart from the warnings below" };
         lines.push(format!("No problems found in KafkaCluster {}{caveat}.", cluster.metadata.name));
     }
 
@@ -81,7 +78,7 @@ fn report(
         lines.extend(finding.command.map(|command| format!("  kubectl {command} {options}")));
     }
 
-    lines.extend(others.iter().map(|warning| format!("Warning: {warning}")));
+    lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
     lines
 }
 

@@ -204,14 +204,12 @@ fn restore_advice_covers_causes_outside_the_spec() {
 }
 
 #[test]
-fn started_empty_warning_comes_first_and_other_warnings_last() {
-    let demo = cluster(&json!({}), &json!({"warnings": ["other", STARTED_EMPTY]}));
-    let lines = |problems| report(&Kubectl::default(), &demo, &DependentResources::default(), problems);
-    let first = format!("Warning: {STARTED_EMPTY}");
+fn warnings_come_after_the_problems() {
+    let demo = cluster(&json!({}), &json!({"warnings": ["other"]}));
+    let problems = vec![Finding::new(CLUSTER, "A", "b", None)];
 
     assert_eq!(
-        lines(vec![Finding::new(CLUSTER, "A", "b", None)]),
-        [first.as_str(), "A: b", "Warning: other"]
+        report(&Kubectl::default(), &demo, &DependentResources::default(), problems),
+        ["A: b", "Warning: other"]
     );
-    assert_eq!(lines(Vec::new()), [first.as_str(), "Warning: other"]);
 }

@@ -19,11 +19,12 @@ use super::{Log, LogOpenOptions};
 use crate::checkpoint;
 use crate::config::LogConfig;
 use crate::disk::Disk;
+use crate::empty_batch::empty_batch;
 use crate::epochs::EpochStart;
 use crate::error::{AppendError, LogError};
 use crate::names;
 use crate::segment::Segment;
-use crate::types::{Offset, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
 
 const DIRECTORY: &str = "restore";
 /// The subdirectory for restored segments that await upload to tiered storage.
@@ -167,7 +168,13 @@ impl RestoredPrefix {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn seal(self) -> Result<SealedPrefix, LogError> {
+    pub fn seal(mut self) -> Result<SealedPrefix, AppendError> {
+        // Compaction may have removed the last offsets. A follower could never fetch up to the end then.
+        if self.log.end < self.end {
+            let epoch = self.log.leader_epochs().last().map_or(LeaderEpoch(0), |entry| entry.epoch);
+            self.push(&empty_batch(self.end.plus(-1)..self.end, epoch, TimestampMs::NONE).into())?;
+        }
+
         let segments =
             self.log.segments.range(..self.end).map(|(base, segment)| (*base, segment.size())).collect();
         let epochs = self.log.leader_epochs().to_vec();

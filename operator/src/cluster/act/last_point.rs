@@ -118,7 +118,7 @@ async fn attempt(brokers: &[Admin], periodic: &mut PeriodicRestorePoints) -> Res
         .zip(reports)
         .find_map(|(broker, report)| Some((broker, report.filter(|report| report.is_coordinator)?)))
         .ok_or_else(|| BackupError::unavailable("no broker coordinates the backup"))?;
-    if report.details.is_enabled {
+    if report.is_enabled {
         return coordinator.create_restore_point().await;
     }
 

@@ -8,6 +8,7 @@ pub mod backup;
 pub mod bootstrap;
 mod brokers;
 mod certificates;
+pub mod definition;
 pub mod dynamic_config;
 pub mod endpoints;
 mod ephemeral;

@@ -1,7 +1,7 @@
 //! Builds the CronJob for restore drills, which are test restores that verify the backup. Without a schedule,
 //! the CronJob is suspended and only serves as the Job template for `kubectl ottla backup`.
 
-use super::{object_store, stateful_set};
+use super::stateful_set;
 use crate::{
     cluster::spec::{ValidatedCluster, quantity},
     context::PodIds,
@@ -21,6 +21,7 @@ use k8s_openapi::{
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::ObjectMeta},
 };
 use ottla_api::names;
+use ottla_api::object_store::mounts;
 use serde_json::json;
 
 /// A drill that hangs must fail, because it blocks the next ones.
@@ -125,7 +126,7 @@ fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Optio
 
     let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(spec) };
     for (purpose, store) in cluster.backup.stores() {
-        object_store::apply(&mut template, purpose, store, stateful_set::secret_mode(ids));
+        mounts::apply(&mut template, purpose, store, stateful_set::secret_mode(ids));
     }
     add_scratch_directory(template.spec.as_mut()?);
     Some(template)

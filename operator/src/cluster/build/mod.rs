@@ -8,7 +8,6 @@ pub mod certificate_names;
 pub mod drill;
 pub mod environment;
 pub mod network_policy;
-mod object_store;
 pub mod pdb;
 pub mod pinned;
 pub mod pod_details;

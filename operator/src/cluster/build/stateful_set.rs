@@ -28,6 +28,7 @@ use k8s_openapi::{
     },
 };
 use kube::ResourceExt;
+use ottla_api::object_store::mounts;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -49,7 +50,7 @@ pub fn build(
     let stores =
         cluster.store.iter().map(|store| (StorePurpose::Tiering, store)).chain(cluster.backup.stores());
     for (purpose, store) in stores.filter(|_| node.is_broker()) {
-        super::object_store::apply(&mut template, purpose, store, secret_mode(ids));
+        mounts::apply(&mut template, purpose, store, secret_mode(ids));
     }
 
     super::pod_details::apply(&mut template, cluster, node);

@@ -38,7 +38,7 @@ use kube::{
     },
 };
 use ottla_api::{
-    GuardedCluster, KafkaCluster,
+    GuardedCluster, KafkaCluster, KafkaClusterSpec,
     cluster::{AdoptionPhase, Mode},
     names,
 };
@@ -255,6 +255,7 @@ async fn reconcile_cluster(
         return Err(cause.unwrap_or(error));
     }
     let mut desired = candidate.desired;
+    act::definition::publish(&desired, cluster, &candidate.spec, context);
 
     // Record the spec before applying it, or a later fallback to the previous one would undo it.
     if rejection.is_none() {
@@ -279,10 +280,10 @@ async fn reconcile_cluster(
     }
 
     match cause {
-        None => Ok(requeue_after),
+        None if desired.backup.denied_users.is_empty() => Ok(requeue_after),
         Some(Interruption::Unchecked(error)) => Err(ReconcileError::from(error).into()),
-        // A missing Secret may appear, and no watch reports that.
-        Some(_) => Ok(requeue_after.min(reporting::IN_PROGRESS_REQUEUE)),
+        // A missing Secret may appear, or an old worker stop, and no watch reports that.
+        _ => Ok(requeue_after.min(reporting::IN_PROGRESS_REQUEUE)),
     }
 }
 
@@ -341,6 +342,7 @@ enum SpecSource {
 
 /// A validated spec whose object stores are resolved, but not recorded yet.
 struct ResolvedSpec {
+    spec: Box<KafkaClusterSpec>,
     desired: ValidatedCluster,
     /// The object store differs from the one in the status.
     is_new_store: bool,
@@ -393,7 +395,7 @@ async fn resolve_stores(
     let is_new_store = resolve::object_store::resolve(&mut desired, cluster, observed, context).await??;
     let is_new_backup =
         Box::pin(resolve::backup::resolve(&mut desired, cluster, observed, context)).await??;
-    Ok(ResolvedSpec { desired, is_new_store, is_new_backup })
+    Ok(ResolvedSpec { spec: Box::new(cluster.spec.clone()), desired, is_new_store, is_new_backup })
 }
 
 /// Checks new properties against the types that a running broker reports.

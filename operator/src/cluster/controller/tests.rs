@@ -277,11 +277,28 @@ async fn a_restore_waits_for_the_connect_workers_of_the_deleted_cluster() {
 }
 
 #[tokio::test]
-async fn a_worker_of_a_tenant_delays_a_restore_by_two_minutes() {
+async fn the_old_worker_of_a_tenant_is_denied_but_only_under_its_prefix() {
     let store = SecretStore::default();
-    let next_step = restore_reason(&store, 0).await;
+    let context = store.context(Vec::new());
+    let cluster = fixtures::cluster(|_| {});
+    let denied = async |group: &str| {
+        add_worker(&store, "red", "shop/demo", "deleted");
+        let annotations = json!({"ottla.dev/worker.properties": format!("a=b\ngroup.id={group}\n")});
+        store.patch_other("pods/pipes-connect-0", &json!({"metadata": {"annotations": annotations}}));
+        resolve::backup::users_of_old_workers(&cluster, &context).await.unwrap().map(Vec::from_iter)
+    };
+    assert_eq!(denied("red.pipes").await, Err("red/pipes-connect-0".to_owned()), "the tenants are unknown");
 
-    add_worker(&store, "tenant", "shop/demo", "deleted");
-    assert_eq!(restore_reason(&store, 100).await, WAITING);
-    assert_eq!(restore_reason(&store, 121).await, next_step);
+    let tenant = json!({
+        "metadata": {"name": "red", "namespace": "shop"},
+        "spec": {"cluster": "demo", "prefix": "red.", "namespaces": ["red"]},
+    });
+    let (tenants, mut writer) = reflector::store();
+    writer.apply_watcher_event(&watcher::Event::Apply(serde_json::from_value(tenant).unwrap()));
+    context.tenants.set_store(None, tenants);
+
+    assert_eq!(denied("red.pipes").await.unwrap(), ["CN=red.pipes", "red.pipes"]);
+    for foreign in ["admin", "red.a;User:admin"] {
+        assert_eq!(denied(foreign).await.unwrap(), [""; 0]);
+    }
 }

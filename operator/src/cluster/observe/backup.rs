@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::{Api, Client, ResourceExt, api::ListParams, core::DeserializeGuard};
 use ottla_api::{
     KafkaCluster, KafkaTenant,
-    export::{self, CA_FIELDS, CA_LINEAGE_KEYS, ExportedVersions, RESTORE_CAS, SETTINGS_EXPORTED},
+    export::{self, CA_FIELDS, CA_LINEAGE_KEYS, ExportedVersions, RESTORE_CAS},
     names,
 };
 use ottla_client::admin::fingerprint;
@@ -25,12 +25,6 @@ pub async fn export_state(
     context: &Context,
 ) -> Result<&'static str, kube::Error> {
     let Some(exported) = cluster.annotations().get(names::SECRETS_EXPORTED) else { return Ok("NotExported") };
-
-    // The plugin of an earlier release does not record the settings.
-    let settings = fingerprint(export::protective_settings(&cluster.spec).as_bytes());
-    if cluster.annotations().get(SETTINGS_EXPORTED).is_some_and(|exported| *exported != settings) {
-        return Ok("ExportOutdated");
-    }
 
     let key = ClusterKey::of(cluster);
     let mut versions = secret_versions(&key, context.writer.client()).await?;
@@ -165,35 +159,10 @@ mod tests {
             json!({"observedGeneration": generation, "clusterId": "id", "backup": {"newestPoint": "noon"}});
 
         let export =
-            ottla_kubectl::export::plan(&old, &[ca_secret("ca.crt", "old")], jiff::Timestamp::UNIX_EPOCH);
+            ottla_definition::export::plan(&old, &[ca_secret("ca.crt", "old")], jiff::Timestamp::UNIX_EPOCH);
         let mut cluster = export.unwrap().items.pop().unwrap();
         cluster["metadata"]["namespace"] = json!("shop");
         serde_json::from_value(cluster).unwrap()
-    }
-
-    #[tokio::test]
-    async fn removing_a_super_user_outdates_the_export_but_scaling_does_not() {
-        let mut object = fixtures::cluster_json(|spec| {
-            spec["backup"] = json!({"store": "main"});
-            spec["authorization"] = json!({"type": "simple", "superUsers": ["root"]});
-        });
-        object["status"] = json!({"observedGeneration": 1, "clusterId": "id",
-            "backup": {"newestPoint": "noon", "location": "s3://kafka"}});
-        let export = ottla_kubectl::export::plan(&object, &[], jiff::Timestamp::UNIX_EPOCH).unwrap();
-        object["metadata"]["annotations"] =
-            json!({names::SECRETS_EXPORTED: export.digest, SETTINGS_EXPORTED: export.settings_digest});
-
-        let context = SecretStore::default().context(Vec::new());
-        for (field, value, expected) in [
-            ("/spec/nodePools/0/replicas", json!(3), "Exported"),
-            ("/spec/authorization/superUsers", json!([]), "ExportOutdated"),
-            ("/spec/config/log.retention.hours", json!(720), "ExportOutdated"),
-        ] {
-            let mut changed = object.clone();
-            *changed.pointer_mut(field).unwrap() = value;
-            let cluster = serde_json::from_value(changed).unwrap();
-            assert_eq!(export_state(&cluster, "s3://kafka", &context).await.unwrap(), expected, "{field}");
-        }
     }
 
     #[tokio::test]

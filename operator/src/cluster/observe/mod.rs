@@ -35,6 +35,7 @@ use kube::{
     runtime::reflector::Lookup,
 };
 use ottla_api::{KafkaCluster, names};
+use ottla_backup::state::{self, HoldReason};
 use serde::de::DeserializeOwned;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -74,6 +75,10 @@ pub struct Observed {
     pub kube_nodes: Option<KubeNodes>,
     /// By node ID, the rack that each broker last registered with. `None` if it had no rack.
     pub registered_racks: BTreeMap<i32, Option<String>>,
+    /// Why the brokers of a new cluster wait for the user's decision.
+    pub hold: Option<(HoldReason, String)>,
+    /// Whether the brokers are known to have neither served a client nor begun a restore.
+    pub has_never_served: bool,
     /// How the pods' user and group IDs are assigned on this platform.
     pub pod_ids: PodIds,
     /// The time of the observation.
@@ -152,6 +157,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     });
     pod_failures.extend(pod_events::read(client, namespace, &stateful_sets, &pods, at).await?);
 
+    let image = context.metadata.image(&ClusterKey::of(cluster));
     Ok(Observed {
         pvcs,
         foreign_pvcs,
@@ -168,6 +174,8 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         storage_classes,
         kube_nodes,
         registered_racks: racks::registered(cluster, context),
+        hold: image.as_deref().and_then(state::hold),
+        has_never_served: image.as_deref().is_some_and(state::has_never_served),
         pod_ids: context.pod_ids,
         at,
     })

@@ -14,19 +14,13 @@ use crate::{
         },
     },
     context::Context,
+    triggers::ClusterKey,
 };
-use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Client, ResourceExt};
-use ottla_api::{
-    KafkaCluster,
-    conditions::{self, ConditionType},
-};
+use ottla_api::KafkaCluster;
 use ottla_backup::state::{self, PlanId};
 use ottla_quorum::MetadataImage;
-
-/// Longer than a worker's default grace period. A tenant must not be able to block a restore.
-const TENANT_WORKER_WAIT: SignedDuration = SignedDuration::from_secs(120);
+use std::collections::BTreeSet;
 
 /// Sets the backup settings of `cluster`. Returns whether they differ from `status.appliedBackup`.
 ///
@@ -55,7 +49,8 @@ pub async fn resolve(
         return Ok(Err(invalid));
     }
 
-    let starts_restore = spec.restore.is_some() && applied.restore.is_none() && observed.pvcs.is_empty();
+    let is_empty = observed.pvcs.is_empty() || observed.has_never_served;
+    let starts_restore = spec.restore.is_some() && applied.restore.is_none() && is_empty;
     if starts_restore && let Some(conflict) = ca_conflict(resource, client).await? {
         return Ok(Err(match conflict {
             CaConflict::Mismatch(secret) => Invalid::RestoreCaMismatch(secret),
@@ -63,11 +58,13 @@ pub async fn resolve(
         }));
     }
 
-    if starts_restore
-        && let Some(worker) =
-            blocking_connect_worker(resource, &status.conditions, observed.at, context).await?
-    {
-        return Ok(Err(Invalid::OldConnectWorker(worker)));
+    let mut denied_users = BTreeSet::new();
+    if starts_restore || !applied.denied_users.is_empty() {
+        match users_of_old_workers(resource, context).await? {
+            Ok(users) => denied_users = users,
+            Err(worker) if starts_restore => return Ok(Err(Invalid::OldConnectWorker(worker))),
+            Err(_) => denied_users.clone_from(&applied.denied_users),
+        }
     }
 
     let image = context.metadata.image(&key);
@@ -98,33 +95,46 @@ pub async fn resolve(
         applied: applied.clone(),
         is_restored: restore_status.point.is_some()
             || image.as_ref().is_some_and(|image| image.configs.is_restored()),
+        is_new: observed.stateful_sets.is_empty() && observed.deleted_stateful_sets.is_empty(),
+        has_started_empty: image
+            .as_ref()
+            .is_some_and(|image| state::get::<String>(image, state::CLUSTER, state::STARTED_EMPTY).is_some()),
+        denied_users,
         reads_own_backup: is_downloading(true),
         reads_other_backup: is_downloading(false),
     };
     Ok(backup::resolve(cluster, resource, choice).map(|()| cluster.backup != applied))
 }
 
-/// The namespace and name of an old worker's pod that the restore must still wait for.
-async fn blocking_connect_worker(
+/// The users of the tenants' old workers. These are denied instead of awaited, so that no tenant can block a
+/// restore. The inner error is the namespace and name of a pod that the restore must wait for.
+///
+/// # Errors
+/// The outer error is a failed API request.
+pub async fn users_of_old_workers(
     resource: &KafkaCluster,
-    conditions: &[Condition],
-    now: Timestamp,
     context: &Context,
-) -> Result<Option<String>, kube::Error> {
+) -> Result<Result<BTreeSet<String>, String>, kube::Error> {
+    let key = ClusterKey::of(resource);
     let client = context.writer.client();
-    let mut workers = ottla_connect::find_old_workers(resource, &context.connect_scopes, client).await?;
+    let tenants = context.tenants.for_cluster(&key);
 
-    if has_waited_for_tenants(conditions, now) {
-        workers.retain(|pod| pod.namespace() == resource.namespace());
+    let mut users = BTreeSet::new();
+    for pod in ottla_connect::find_old_workers(resource, &context.connect_scopes, client).await? {
+        let namespace = pod.namespace().unwrap_or_default();
+        let Some(tenants) = tenants.as_ref().filter(|_| namespace != key.namespace) else {
+            return Ok(Err(format!("{namespace}/{}", pod.name_any())));
+        };
+
+        // A tenant controls its pods, so it may only name its own users.
+        let is_own = |user: &String| {
+            let name = user.strip_prefix("CN=").unwrap_or(user);
+            let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+            is_plain && tenants.iter().any(|it| it.includes(&namespace) && name.starts_with(&it.spec.prefix))
+        };
+        users.extend(ottla_connect::usernames_of(&pod, client).await?.into_iter().filter(is_own));
     }
-    Ok(workers.first().map(|pod| format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any())))
-}
-
-fn has_waited_for_tenants(conditions: &[Condition], now: Timestamp) -> bool {
-    conditions::find(ConditionType::Progressing, conditions).is_some_and(|progressing| {
-        progressing.status == "True"
-            && now.duration_since(progressing.last_transition_time.0).abs() >= TENANT_WORKER_WAIT
-    })
+    Ok(Ok(users))
 }
 
 fn unfinished_restore_plans(image: &MetadataImage) -> Vec<PlanId> {

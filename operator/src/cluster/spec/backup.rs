@@ -6,6 +6,7 @@
 use super::{
     Invalid, ValidatedCluster,
     object_store::{AppliedStore, StorePurpose},
+    restore_limits,
     tiering::{self, StoreProblem},
 };
 use crate::{cluster::observe::Observed, digest::digest};
@@ -16,8 +17,10 @@ use ottla_api::{
     duration, names,
 };
 use ottla_config::JavaRegex;
+use ottla_definition::encoding::PublicKeys;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// How long retention is suspended after a restore.
 const RETENTION_HOLD_PROPERTY: &str = "ottla.restore.hold.retention.ms";
@@ -34,6 +37,19 @@ pub struct AppliedBackup {
     /// The number of brokers that the restore waits for. It is frozen afterward, so that scaling restarts no
     /// broker.
     pub restore_brokers: usize,
+    /// The protections of the spec in JSON, which brokers compare with the backup's. Also frozen afterward.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_protections: Option<String>,
+    /// The name under which a new cluster looks for an earlier backup. A running cluster never gets one, which
+    /// would restart it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Whether that check is skipped. It stays set, so that removing `startEmpty` restarts no broker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub starts_empty: bool,
+    /// The users of the tenants' Kafka Connect workers that have outlived the cluster that this one restores.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub denied_users: BTreeSet<String>,
 }
 
 /// Settings, and the store that they name.
@@ -58,6 +74,12 @@ pub struct BackupInputs {
     pub applied: AppliedBackup,
     /// Whether the brokers have committed to a restore point.
     pub is_restored: bool,
+    /// Whether the cluster has no nodes yet.
+    pub is_new: bool,
+    /// Whether the brokers are known to have passed the check for an earlier backup.
+    pub has_started_empty: bool,
+    /// See [`AppliedBackup::denied_users`].
+    pub denied_users: BTreeSet<String>,
     /// Whether a replica may still read from this cluster's own backup.
     pub reads_own_backup: bool,
     /// Whether a replica may still read from another cluster's backup.
@@ -89,6 +111,8 @@ impl AppliedBackup {
                 ("ottla.backup.retention.ms", millis(&spec.retention)),
                 ("ottla.backup.interval.ms", millis(&spec.interval)),
                 ("ottla.backup.exclude.topics", (!excluded.is_empty()).then(|| excluded.join("|"))),
+                ("ottla.backup.name", self.name.clone()),
+                ("ottla.backup.start.empty", flag(self.starts_empty)),
             ]
         });
 
@@ -100,6 +124,10 @@ impl AppliedBackup {
                 ("ottla.restore.allow.partial", flag(spec.allow_partial)),
                 ("ottla.restore.allow.outdated", flag(spec.allow_outdated)),
                 ("ottla.restore.allow.damaged", flag(spec.allow_damaged)),
+                ("ottla.restore.allow.revoked", flag(spec.allow_revoked)),
+                ("ottla.restore.allow.weaker.settings", flag(spec.allow_weaker_settings)),
+                ("ottla.restore.offset.gap", (spec.offset_gap == Some(false)).then(|| "false".to_owned())),
+                ("ottla.backup.protections", self.restore_protections.clone()),
                 (WITHOUT_ACLS_PROPERTY, flag(spec.allow_without_acls)),
                 (RETENTION_HOLD_PROPERTY, millis(&spec.retention_hold)),
             ]
@@ -129,6 +157,12 @@ pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observ
         JavaRegex::new(pattern).map_err(|error| invalid(error.to_string()))?;
     }
 
+    if let Some(Err(error)) =
+        resource.spec.backup.as_ref().map(|backup| PublicKeys::parse(&backup.public_keys))
+    {
+        return Err(invalid("spec.backup.publicKeys", error.to_string()));
+    }
+
     let Some(restore) = &resource.spec.restore else { return Ok(()) };
     if let Some(Err(error)) = restore.time.as_deref().map(ottla_backup::time::parse) {
         return Err(invalid("spec.restore.time", error.to_string()));
@@ -136,6 +170,7 @@ pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observ
 
     let target = restore_target(restore);
     let is_known = applied.restore.is_some()
+        || observed.has_never_served
         || observed.pvcs.iter().any(|pvc| pvc.annotations().get(names::RESTORE_TARGET) == Some(&target));
     match observed.pvcs.iter().find(|pvc| !is_known && pvc.annotations().contains_key(names::FORMATTED)) {
         Some(claim) => Err(Invalid::RestoreOverData(claim.name_any())),
@@ -152,7 +187,17 @@ pub fn resolve(
     resource: &KafkaCluster,
     inputs: BackupInputs,
 ) -> Result<(), Invalid> {
-    let BackupInputs { backup, restore, applied, is_restored, reads_own_backup, reads_other_backup } = inputs;
+    let (name, starts_empty) = empty_start(cluster, resource, &inputs);
+    let BackupInputs {
+        backup,
+        restore,
+        applied,
+        is_restored,
+        reads_own_backup,
+        reads_other_backup,
+        denied_users,
+        ..
+    } = inputs;
     let needs_backup = reads_own_backup || (reads_other_backup && applied.restore.is_none());
     // Otherwise a manifest without the field would turn a pending restore into an empty cluster.
     let needs_restore = reads_other_backup || (!is_restored && resource.spec.restore.is_none());
@@ -168,7 +213,10 @@ pub fn resolve(
             applied.restore.as_ref(),
             needs_restore,
         )?,
-        restore_brokers: 0,
+        name,
+        starts_empty,
+        denied_users,
+        ..AppliedBackup::default()
     };
 
     match (&mut effective.restore, applied.restore) {
@@ -181,8 +229,14 @@ pub fn resolve(
             let allow_without_acls = new.spec.allow_without_acls;
             new.spec = RestoreSpec { allow_damaged, allow_without_acls, ..old.spec };
             effective.restore_brokers = applied.restore_brokers;
+            effective.restore_protections = applied.restore_protections;
         }
-        (Some(_), _) => effective.restore_brokers = cluster.brokers().count(),
+        (Some(_), _) => {
+            effective.restore_brokers = cluster.brokers().count();
+            // Brokers would expand `${...}`.
+            effective.restore_protections =
+                Some(json!(restore_limits::of(cluster)).to_string().replace('$', "\\u0024"));
+        }
         (None, _) => {}
     }
 
@@ -213,6 +267,21 @@ pub fn resolve(
 
     cluster.backup = effective;
     Ok(())
+}
+
+/// The values of [`AppliedBackup::name`] and [`AppliedBackup::starts_empty`].
+fn empty_start(
+    cluster: &ValidatedCluster,
+    resource: &KafkaCluster,
+    inputs: &BackupInputs,
+) -> (Option<String>, bool) {
+    let spec = &resource.spec;
+    let may_start_empty = inputs.is_new && spec.restore.is_none() && spec.adoption.is_none();
+    let name = inputs.applied.name.clone().or(may_start_empty.then(|| cluster.key().backup_name()));
+
+    let is_requested = spec.backup.as_ref().is_some_and(|backup| backup.start_empty);
+    let is_open = name.is_some() && !inputs.has_started_empty && !inputs.is_restored;
+    (name, inputs.applied.starts_empty || (is_requested && is_open))
 }
 
 /// Warnings about the changes of `spec.restore` that come too late.

@@ -12,7 +12,6 @@ pub mod identity;
 pub mod last_valid;
 pub mod listener_changes;
 mod mistakes;
-pub mod object_store;
 pub mod overrides;
 pub mod pods;
 pub mod protections;
@@ -20,7 +19,7 @@ pub mod quantity;
 pub mod reassignment;
 pub mod replaced_pvc;
 mod request;
-mod restored;
+pub mod restore_limits;
 pub mod security;
 pub mod stranded;
 pub mod tiering;
@@ -38,6 +37,7 @@ use k8s_openapi::{
 };
 use kube::ResourceExt;
 use object_store::AppliedStore;
+pub use ottla_api::object_store::applied as object_store;
 use ottla_api::{
     DeletionPolicy,
     cluster::{

@@ -1,9 +1,7 @@
 //! Builds `status.backup` and `status.restore`, with their conditions and events. A restore point is a time
 //! to which the cluster can be restored, and a drill is a scheduled test restore.
 
-mod earlier_backups;
-
-use super::{StatusInputs, drill, reporting};
+use super::{StatusInputs, drill, outcome, reporting};
 use crate::{
     cluster::{
         act,
@@ -28,7 +26,6 @@ use ottla_api::{
     conditions::{self, ConditionType},
     names,
 };
-use ottla_backup::restore::CONSUMER_NOTICE;
 
 /// A condition, with its reason and message if it is false.
 type ConditionResult = (ConditionType, Option<(&'static str, String)>);
@@ -50,7 +47,7 @@ pub async fn report(
     let restore = health.as_ref().map(|health| health.restore.clone()).or_else(|| previous?.restore.clone());
     let restore = restore.unwrap_or_default();
     let is_requested = cluster.backup.restore.is_some();
-    let mut results = Vec::from_iter(restored_condition(&restore, is_requested, health.as_ref()));
+    let mut results = Vec::from_iter(restored_condition(inputs, &restore, health.as_ref()));
 
     for (type_, reason, message) in
         restore_events(previous.and_then(|status| status.restore.as_ref()), &restore)
@@ -67,7 +64,6 @@ pub async fn report(
             previous.and_then(|status| status.backup.clone()).filter(|backup| backup.location == location);
         let backup =
             status.backup.insert(ClusterBackupStatus { location, ..previous_backup.unwrap_or_default() });
-        status.warnings.extend(earlier_backups::warning(inputs, &backup.location, context).await);
 
         if cluster.mode == Mode::Paused {
             // Reports from stopping brokers must not overwrite the result of the final restore point.
@@ -99,9 +95,7 @@ pub async fn report(
             }
         }
 
-        if let Ok(state) = observe::backup::export_state(inputs.resource, &backup.location, context).await {
-            state.clone_into(&mut backup.secrets);
-        }
+        status.warnings.extend(report_definition(inputs, backup, context).await);
 
         let drill_result = match schedule_result {
             Ok(()) => drill::result(inputs, backup, context).await,
@@ -115,6 +109,29 @@ pub async fn report(
         reported_conditions.push(reporting::report_condition(inputs.resource, type_, problem, context).await);
     }
     reported_conditions
+}
+
+/// Sets `definition` and `secrets`, and returns why no new definition is written.
+async fn report_definition(
+    inputs: &StatusInputs<'_>,
+    backup: &mut ClusterBackupStatus,
+    context: &Context,
+) -> Option<String> {
+    const IN_BACKUP: &str = "InBackup";
+
+    let report =
+        context.clusters.read(&inputs.cluster.key(), |state| state.definition_report.clone()).flatten();
+    if let Some(report) = &report {
+        backup.definition = Some(report.state.to_owned());
+    }
+
+    if report.as_ref().map_or(backup.secrets == IN_BACKUP, |report| report.has_secrets) {
+        IN_BACKUP.clone_into(&mut backup.secrets);
+    } else if let Ok(state) = observe::backup::export_state(inputs.resource, &backup.location, context).await
+    {
+        state.clone_into(&mut backup.secrets);
+    }
+    report?.warning
 }
 
 /// Reports on the final restore point, which `act::last_point` creates before the cluster hibernates.
@@ -161,14 +178,15 @@ fn is_rolled_out(inputs: &StatusInputs<'_>, store: &AppliedStore) -> bool {
 }
 
 fn restored_condition(
+    inputs: &StatusInputs<'_>,
     restore: &RestoreStatus,
-    is_requested: bool,
     health: Option<&BackupHealth>,
 ) -> Option<ConditionResult> {
     let problem = match restore.point {
-        None if is_requested => {
-            Some(("RestorePending", "the brokers have not restored the backup yet".to_owned()))
-        }
+        None if inputs.cluster.backup.restore.is_some() => Some(match outcome::held(inputs) {
+            Some(held) => (held.reason, held.message),
+            None => ("RestorePending", "the brokers have not restored the backup yet".to_owned()),
+        }),
         _ => health?.download_problem.clone().map(|problem| ("DownloadFailed", problem)),
     };
     Some((ConditionType::Restored, problem))
@@ -181,7 +199,7 @@ fn restore_events(
 ) -> Vec<(EventType, &'static str, String)> {
     let mut events = Vec::new();
     if let Some(point) = new.point.as_ref().filter(|_| old.is_some_and(|old| old.point.is_none())) {
-        let note = format!("restored the cluster as of {point}. Note: {CONSUMER_NOTICE}");
+        let note = format!("restored the cluster as of {point}");
         events.push((EventType::Normal, "ClusterRestored", note));
     }
 

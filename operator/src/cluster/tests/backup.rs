@@ -58,6 +58,9 @@ fn resolved(
         is_restored: false,
         reads_own_backup: false,
         reads_other_backup: false,
+        is_new: false,
+        has_started_empty: false,
+        denied_users: Default::default(),
     };
     change_inputs(&mut inputs);
 
@@ -177,6 +180,9 @@ fn a_rejected_change_of_a_shared_store_does_not_move_the_backup() {
             is_restored: true,
             reads_own_backup: false,
             reads_other_backup: false,
+            is_new: false,
+            has_started_empty: false,
+            denied_users: Default::default(),
         };
 
         backup::resolve(&mut cluster, &resource, inputs).unwrap();

@@ -62,11 +62,13 @@ pub enum Action {
     /// Deletes the cluster's namespace, after exporting its manifests if there is no export. The GitOps tool
     /// then stops syncing that namespace.
     LoseNamespace,
-    /// The GitOps tool resumes before the restore, so it will start an empty cluster.
+    /// The same without an export, so that the restore has only the backup's definition.
+    LoseNamespaceAndExports,
+    /// The GitOps tool resumes before the restore, so it will create the cluster without `spec.restore`.
     ResumeGitOps,
     /// `kubectl ottla restore cluster`.
     Restore,
-    /// `kubectl create` of the export. Acts as `Restore` if GitOps has recreated the cluster empty.
+    /// `kubectl create` of the export. Acts as `Restore` if GitOps has recreated the cluster.
     RestoreByCreate,
 }
 
@@ -177,7 +179,7 @@ impl Generator {
         self.repeat_up_to(2, Self::random_activity);
         self.push_one_of(&[Action::Settle, Action::Settle, Action::Wait(1)]);
         self.maybe_fault();
-        self.actions.push(Action::LoseNamespace);
+        self.push_one_of(&[Action::LoseNamespace, Action::LoseNamespaceAndExports]);
         self.repeat_up_to(2, Self::change);
 
         if self.rng.one_in(4) {

@@ -39,6 +39,7 @@ pub enum Phase {
 struct SavedExport {
     file: ExportFile,
     expected: ExpectedState,
+    is_from_backup: bool,
 }
 
 pub struct CombinedRun {
@@ -130,6 +131,7 @@ impl CombinedRun {
             Action::LoseNamespace if can_settle || (!is_lost && self.export.is_some()) => {
                 self.lose_namespace()?;
             }
+            Action::LoseNamespaceAndExports if can_settle => self.lose_namespace_and_exports()?,
             Action::ResumeGitOps if self.phase == Phase::Lost => self.resume_gitops(),
             Action::Restore | Action::RestoreByCreate if is_lost => self.restore(action)?,
             _ => {}
@@ -237,7 +239,7 @@ impl CombinedRun {
 
     fn save_export(&mut self) -> CheckResult {
         let file = self.driver.export().map_err(|error| format!("5: the export is refused: {error}"))?;
-        self.export = Some(SavedExport { file, expected: self.expected.clone() });
+        self.export = Some(SavedExport { file, expected: self.expected.clone(), is_from_backup: false });
         Ok(())
     }
 
@@ -259,22 +261,45 @@ impl CombinedRun {
         self.driver.lose_namespace_now()
     }
 
+    /// The definition is read afterward, because the deletion must not damage it.
+    fn lose_namespace_and_exports(&mut self) -> CheckResult {
+        if self.phase != Phase::Running {
+            self.settle()?;
+        }
+        let expected = self.expected.clone();
+        self.expected.on_cluster_namespace_lost(&expected);
+        self.publish_expected_state();
+        self.phase = Phase::Lost;
+        self.driver.lose_namespace_now()?;
+
+        let file = self.driver.read_backup().map_err(|error| format!("5: {error}"))?;
+        self.repository.base_spec = cluster_spec(&file);
+        self.repository.base_spec.as_object_mut().unwrap().remove("restore");
+        self.export = Some(SavedExport { file, expected, is_from_backup: true });
+        Ok(())
+    }
+
     fn resume_gitops(&mut self) {
         self.expected.start_empty_cluster();
         self.phase = Phase::Recreated;
     }
 
     fn restore(&mut self, method: Action) -> CheckResult {
-        let file = self.export.take().unwrap().file;
-        let to_violation = |error: String| format!("5: the restore is refused: {error}");
-        if self.phase == Phase::Recreated {
+        let SavedExport { file, is_from_backup, .. } = self.export.take().unwrap();
+        let mut options = RestoreOptions { is_from_backup, ..RestoreOptions::default() };
+        let cluster = self.world.lock().kube.get(&key(CLUSTERS, CLUSTER));
+        let is_held = cluster.is_some_and(|cluster| cluster.condition("Ready")["reason"] == "BackupExists");
+        if self.phase == Phase::Recreated && !is_held {
             self.driver.discard_cluster()?;
-            let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
-            self.driver.restore_with(&file, &options).map_err(to_violation)?;
-        } else if method == Action::RestoreByCreate {
+            options.secrets = SecretPolicy::Replace;
+        }
+
+        if method == Action::RestoreByCreate && self.phase != Phase::Recreated {
             self.driver.create_all(&file.items);
         } else {
-            self.driver.restore(&file).map_err(to_violation)?;
+            self.driver
+                .restore_with(&file, &options)
+                .map_err(|error| format!("5: the restore is refused: {error}"))?;
         }
 
         self.repository.base_spec = cluster_spec(&file);

@@ -96,7 +96,7 @@ impl Repository {
 
     pub fn cluster(&self) -> Value {
         let mut spec = self.base_spec.clone();
-        spec["backup"] = json!({"store": BACKUP_STORE});
+        spec["backup"] = json!({"store": BACKUP_STORE, "publicKeys": [manifests::BACKUP_PUBLIC_KEY]});
         spec["mode"] = json!(if self.is_hibernated { "paused" } else { "running" });
         spec["reassignment"] = match self.is_balancing {
             true => json!({"balance": {"mode": "auto", "windowMinutes": 1}}),

@@ -68,8 +68,18 @@ impl CombinedRun {
     }
 
     /// Simulates an administrator who applies the fix that a restored resource's status suggests.
-    fn apply_suggested_fixes(&self) {
+    fn apply_suggested_fixes(&mut self) {
         let mut world = self.world.lock();
+        let has_withheld_retention = |topic: &Resource| {
+            world
+                .kube
+                .get(&topic.key())
+                .is_some_and(|it| it.condition("Degraded")["reason"] == "RetentionWithheld")
+        };
+        if TOPIC_OWNERS.iter().any(has_withheld_retention) {
+            self.repository.base_spec["restore"]["allowWeakerSettings"] = json!(true);
+        }
+
         for resource in
             Resource::all().filter(|resource| resource.tenant().is_none() && self.repository.has(*resource))
         {
@@ -111,6 +121,9 @@ impl CombinedRun {
         for condition in ["Progressing", "Degraded"].map(|type_| cluster.condition(type_)) {
             ensure(condition["status"] != "True", format!("the cluster has {condition}"))?;
         }
+
+        let backup = &cluster["status"]["backup"];
+        ensure(backup["definition"] == "Current", format!("the backup is {backup}"))?;
 
         let balance = &cluster["status"]["balance"];
         let is_balanced = ["Balanced", "Limited"].contains(&text(&balance["state"]));

@@ -6,10 +6,10 @@ use super::{Kafka, Node, network::Peer};
 use crate::{clock, ids, simulation::world::World};
 use ottla_backup::{
     BackupError,
+    definition::{DefinitionPart, PartContent},
     protocol::{
-        BackupCall as _, BackupRequest, BackupStatus, CreateRestorePointRequest, EarlierBackup,
-        RestoreDetails, SetBackupNameRequest, StatusDetails, StatusRequest, TenantTopicRestore, TopicRestore,
-        TopicRestored,
+        BackupCall as _, BackupRequest, BackupStatus, CreateRestorePointRequest, DefinitionUpdate,
+        SetBackupNameRequest, StatusRequest, TopicRestore, TopicRestored,
     },
     restore::decode_record,
     state::{self, CLUSTER, PlanId, StateEntry},
@@ -23,9 +23,9 @@ use ottla_testkit::Rng;
 use ottla_wire::{
     Uuid,
     messages::{DescribeClusterRequest, DescribeClusterResponse},
-    records::metadata::TopicRecord,
+    records::metadata::{PartitionRecord, TopicRecord},
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// How long retention is suspended for a restored topic.
 const RETENTION_HOLD_MS: i64 = 86_400_000;
@@ -34,8 +34,20 @@ const RETENTION_HOLD_MS: i64 = 86_400_000;
 pub struct Backup {
     /// Oldest first. Of the points with the same metadata, only the last is kept.
     points: Vec<RestorePoint>,
-    name: Option<String>,
-    name_requests: usize,
+    pub(super) name: Option<String>,
+    /// The cluster that this one was restored from.
+    parent: Option<String>,
+    /// Only the newest.
+    pub definition: BTreeMap<DefinitionPart, PartContent>,
+    /// When its resources were stored.
+    pub definition_time: TimestampMs,
+    pub definition_writes: usize,
+}
+
+impl Backup {
+    pub(super) fn supersedes(&self, cluster_id: &str) -> bool {
+        self.parent.as_deref() == Some(cluster_id) && !self.points.is_empty()
+    }
 }
 
 #[derive(Clone)]
@@ -51,8 +63,13 @@ impl World {
     pub fn run_restore(&mut self) {
         let Some((id, point)) = self.pending_restore() else { return };
 
+        let has_begun = self.clusters[&id].image.configs.is_restored();
+        if !has_begun && !self.check_protections(&id, &point.image.cluster_id) {
+            return;
+        }
+
         let kafka = self.clusters.get_mut(&id).unwrap();
-        if !kafka.image.configs.is_restored() {
+        if !has_begun {
             kafka.begin_restore(&point, &mut self.rng);
         } else if self.rng.one_in(4) {
             kafka.end_restore(&point);
@@ -83,8 +100,12 @@ impl World {
             BackupRequest::Status(_) => StatusRequest::respond(&Ok(kafka.backup_status(peer.id))),
             BackupRequest::Name(SetBackupNameRequest(name)) => {
                 kafka.backup.name = Some(name);
-                kafka.backup.name_requests += 1;
-                SetBackupNameRequest::respond(&Ok(self.earlier_backups(&peer.cluster)))
+                SetBackupNameRequest::respond(&Ok(()))
+            }
+            BackupRequest::UpdateDefinition(update) => {
+                let result = kafka.update_definition(peer.id, update);
+                self.log("the brokers are asked to store the definition".to_owned());
+                DefinitionUpdate::respond(&result)
             }
             BackupRequest::TakePoint(_) => {
                 let result = kafka.create_restore_point(peer.id);
@@ -92,41 +113,24 @@ impl World {
                 CreateRestorePointRequest::respond(&result)
             }
             BackupRequest::RestoreTopic(restore) => {
-                let result = kafka.restore_topic(&restore, None, &mut self.rng);
+                let result = kafka.restore_topic(&restore, &mut self.rng);
                 self.operator_wrote(format!("RestoreTopic {}", restore.new_name));
                 TopicRestore::respond(&result)
-            }
-            BackupRequest::RestoreTenantTopic(TenantTopicRestore { restore, granted_at, .. }) => {
-                let result = kafka.restore_topic(&restore, Some(granted_at), &mut self.rng);
-                self.operator_wrote(format!("RestoreTopic {}", restore.new_name));
-                TenantTopicRestore::respond(&result)
             }
             other => panic!("{other:?} is not modeled"),
         }
     }
-
-    /// The backups of other clusters that have the same name as this cluster's backup, or no name.
-    fn earlier_backups(&self, cluster: &str) -> Vec<EarlierBackup> {
-        let kafka = &self.clusters[cluster];
-        if kafka.image.configs.is_restored() {
-            return Vec::new();
-        }
-
-        self.clusters
-            .iter()
-            .filter(|(id, other)| id.as_str() != cluster && !other.backup.points.is_empty())
-            .filter(|(_, other)| other.backup.name.is_none() || other.backup.name == kafka.backup.name)
-            .map(|(id, other)| EarlierBackup {
-                cluster_id: id.clone(),
-                is_named: other.backup.name.is_some(),
-            })
-            .collect()
-    }
 }
 
 impl Kafka {
-    pub fn backup_name_requests(&self) -> usize {
-        self.backup.name_requests
+    fn update_definition(&mut self, broker: i32, update: DefinitionUpdate) -> Result<(), BackupError> {
+        let time = self.create_restore_point(broker)?;
+        if update.parts.contains_key(&DefinitionPart::Resources) {
+            self.backup.definition_time = time;
+        }
+        self.backup.definition.extend(update.parts);
+        self.backup.definition_writes += 1;
+        Ok(())
     }
 
     /// Whether the newest point has the current metadata.
@@ -134,10 +138,10 @@ impl Kafka {
         self.backup.points.last().is_some_and(|point| point.offset == self.log_end_offset())
     }
 
-    /// Whether the brokers serve no client yet, because they have a backup to restore.
+    /// Whether the brokers serve no client yet, because they have a backup to restore or to look for.
     pub(super) fn awaits_restore(&self) -> bool {
-        self.nodes.values().any(|node| node.config.restore.brokers > 0)
-            && state::restored_point(&self.image).is_none()
+        let restores = self.nodes.values().any(|node| node.config.restore.brokers > 0);
+        (restores && state::restored_point(&self.image).is_none()) || self.awaits_empty_start()
     }
 
     pub(super) fn run_backup(&mut self) {
@@ -177,21 +181,22 @@ impl Kafka {
     fn backup_status(&self, broker: i32) -> BackupStatus {
         let is_coordinator = self.backup_coordinator().is_some_and(|node| node.id == broker);
         let is_enabled = self.nodes.get(&broker).is_some_and(|node| node.config.backup.is_enabled);
+        let digests =
+            self.backup.definition.iter().map(|(part, it)| (part.name().to_owned(), it.digest.clone()));
         BackupStatus {
             is_coordinator,
             newest_point: self.backup.points.last().filter(|_| is_coordinator).map(|point| point.time),
             restored_point: state::restored_point(&self.image),
-            details: StatusDetails {
-                is_enabled,
-                holds: state::retention_holds(&self.image),
-                ..Default::default()
-            },
+            is_enabled,
+            holds: state::retention_holds(&self.image),
+            definition: is_coordinator.then(|| digests.collect()),
             ..Default::default()
         }
     }
 
     fn begin_restore(&mut self, point: &RestorePoint, rng: &mut Rng) {
         let plan = PlanId { source: point.image.cluster_id.to_string(), nonce: 0 };
+        self.backup.parent = Some(plan.source.clone());
         self.append(StateEntry::set(CLUSTER, state::PLAN, &plan).record());
         self.append(StateEntry::set(CLUSTER, state::FIRST_PRODUCER_ID, &1).record());
 
@@ -208,19 +213,14 @@ impl Kafka {
                 self.append(record);
             }
         }
-        self.append(StateEntry::set(CLUSTER, state::POINT, &point.time).record());
-
-        for node in self.nodes.values_mut() {
-            node.is_ready |= node.epoch.is_some() && self.image.active_broker(node.id).is_some();
+        for entry in state::obsolete_after_restore(&self.image) {
+            self.append(entry.record());
         }
+        self.append(StateEntry::set(CLUSTER, state::POINT, &point.time).record());
+        self.start_serving();
     }
 
-    fn restore_topic(
-        &mut self,
-        request: &TopicRestore,
-        granted_at: Option<TimestampMs>,
-        rng: &mut Rng,
-    ) -> Result<TopicRestored, BackupError> {
+    fn restore_topic(&mut self, request: &TopicRestore, rng: &mut Rng) -> Result<TopicRestored, BackupError> {
         if self.leader.is_none() || self.serving_brokers().next().is_none() {
             return Err(BackupError::unavailable("the cluster is not available"));
         }
@@ -232,7 +232,7 @@ impl Kafka {
         let Some(point) = self.backup.points.iter().rfind(has_topic).cloned() else {
             return Err(BackupError::Refused(format!("the backup has no topic {}", request.topic)));
         };
-        if granted_at.is_some_and(|granted_at| point.time < granted_at) {
+        if request.tenant.as_ref().is_some_and(|tenant| point.time < tenant.granted_at) {
             return Err(BackupError::Refused("the point is from before the tenant's grant".to_owned()));
         }
 
@@ -241,17 +241,17 @@ impl Kafka {
 
         Ok(TopicRestored {
             point: point.time,
-            bytes: 0,
             hold_until: retention_hold_expiry(),
-            groups: Vec::new(),
-            details: RestoreDetails::default(),
+            ..TopicRestored::default()
         })
     }
 
     fn copy_topic(&mut self, point: &RestorePoint, topic: &TopicImage, name: &str, id: Uuid, rng: &mut Rng) {
         self.append(TopicRecord { name: name.into(), topic_id: id, ..Default::default() });
         for (index, partition) in &topic.partitions {
-            self.add_partition(id, *index, partition.replicas.len() - partition.removing_replicas.len(), rng);
+            let count = partition.replicas.len() - partition.removing_replicas.len();
+            let record = self.place_partition(id, *index, count, rng);
+            self.append(PartitionRecord { leader_epoch: ottla_quorum::MIN_RESTORED_EPOCH, ..record });
         }
 
         let configs = point.image.configs.topic(&topic.name);

@@ -8,6 +8,7 @@
 mod admin_port;
 mod authorizer;
 mod backup;
+mod holds;
 pub mod network;
 mod node;
 mod object_store;
@@ -56,7 +57,7 @@ pub struct Kafka {
     pub lost_volume_epochs: Vec<i64>,
     permits: permits::Permits,
     pub object_store: object_store::ObjectStore,
-    backup: backup::Backup,
+    pub backup: backup::Backup,
     /// Requests that arrived without TLS, including rejected ones.
     pub plaintext_requests: usize,
     /// Overrides the ID in DescribeCluster responses, as if a Service selected another cluster's brokers.

@@ -38,7 +38,7 @@ pub struct Node {
     pub last_handshake: Option<Arc<(Handshake, CertificateDer<'static>)>>,
     /// The security config and revocation list that the node reports as applied.
     pub access: AccessReport,
-    revocation_list: RevocationList,
+    pub(super) revocation_list: RevocationList,
     pub addresses: Addresses,
     /// The broker epoch, once it has registered.
     pub epoch: Option<i64>,

@@ -67,6 +67,17 @@ impl Kafka {
 
     /// Adds a partition. Fenced brokers are used only if there are too few others.
     pub(super) fn add_partition(&mut self, topic_id: Uuid, partition_id: i32, count: usize, rng: &mut Rng) {
+        let record = self.place_partition(topic_id, partition_id, count, rng);
+        self.append(record);
+    }
+
+    pub(super) fn place_partition(
+        &self,
+        topic_id: Uuid,
+        partition_id: i32,
+        count: usize,
+        rng: &mut Rng,
+    ) -> PartitionRecord {
         let is_active = |id: &i32| {
             self.image
                 .active_broker(*id)
@@ -80,7 +91,7 @@ impl Kafka {
 
         let isr: Vec<_> = replicas.iter().copied().filter(is_active).collect();
         let leader = isr.first().copied().unwrap_or(-1);
-        self.append(PartitionRecord { partition_id, topic_id, replicas, isr, leader, ..Default::default() });
+        PartitionRecord { partition_id, topic_id, replicas, isr, leader, ..Default::default() }
     }
 
     /// Clients use groups and transactions, so the coordinators create their topics as soon as they can.

@@ -35,7 +35,9 @@ pub async fn report_confirmation_required(
 ) {
     let count = topics.len();
     let topic_list = abbreviate(topics);
-    let reason = if deletion_context.is_over_limit(count) {
+    let reason = if !topics.is_disjoint(&deletion_context.without_point) {
+        "their last records are not in the backup (see the condition BackupCurrent)".to_owned()
+    } else if deletion_context.is_over_limit(count) {
         format!(
             "more than {} KafkaTopics (spec.topicDeletion.maxUnconfirmed) were deleted within a minute or await confirmation",
             deletion_context.limit()

@@ -7,6 +7,7 @@
 mod checks;
 mod events;
 pub mod final_policies;
+mod last_point;
 pub mod plan;
 pub mod recent;
 pub mod record;
@@ -15,6 +16,7 @@ mod record_maps;
 use self::{
     events::{report_confirmation_required, report_deleted, report_deletion_rejected, report_retained},
     final_policies::{FinalPolicies, FinalPolicy},
+    last_point::{LastPoint, Verdict},
     plan::{ConfirmedDeletion, DeletionContext, DeletionPlan, MissingSince, SETTLE_PERIOD},
     recent::RecentDeletions,
     record::DeletionRecord,
@@ -52,6 +54,8 @@ pub struct DeletionState {
     confirmed: ConfirmedDeletion,
     /// Topics whose deletion the brokers rejected, with the time of the attempt.
     rejected_at: BTreeMap<String, Duration>,
+    /// The wait for a restore point with the records of the topics to delete.
+    last_point: LastPoint,
     /// The record as last written.
     record: Option<DeletionRecord>,
 }
@@ -189,6 +193,10 @@ impl RecordReconciler<'_> {
             before.topics.contains_key(name) && self.managing_resource(name, &before).is_none()
         });
         state.final_policies.retain(|name, _| before.topics.contains_key(name));
+        state.last_point.given_up.retain(|name| before.awaiting_confirmation.contains(name));
+        if state.missing_since.is_empty() {
+            state.last_point.stop_waiting();
+        }
 
         let changes = self.changes(&before, &state.final_policies);
         // Update the UIDs of a record restored from a backup immediately, so that later deletions are not
@@ -251,6 +259,8 @@ impl RecordReconciler<'_> {
         deletion_context.unobserved =
             missing.filter(|name| !state.final_policies.contains_key(*name)).cloned().collect();
 
+        deletion_context.without_point.clone_from(&state.last_point.given_up);
+
         let is_retaining = |owner: &&Topic| owner.deletion_policy == Some(DeletionPolicy::Retain);
         deletion_context.other_deletions = state.recent.count_besides(record, self.reconciler.input.at);
         deletion_context.are_adopted_gone_too =
@@ -272,7 +282,7 @@ impl RecordReconciler<'_> {
             decision.delete.contains_key(name) && input.now.saturating_sub(*at) < REJECTION_BACKOFF
         });
         let due = decision.delete.iter().filter(|(name, _)| !state.rejected_at.contains_key(*name));
-        let due: Vec<_> = due.take(MAX_DELETIONS_PER_RECONCILE).collect();
+        let mut due: Vec<_> = due.take(MAX_DELETIONS_PER_RECONCILE).collect();
         if due.is_empty() {
             return Ok((!decision.delete.is_empty()).then_some(REJECTION_BACKOFF));
         }
@@ -284,6 +294,10 @@ impl RecordReconciler<'_> {
         if input.has_unreadable || (input.grants.is_none() && has_pending_resource()) {
             return Ok(None);
         }
+
+        let backed_up = last_point::backed_up(reconciler.cluster, names.iter().copied());
+        let verdict =
+            if backed_up.is_empty() { Verdict::Delete } else { state.last_point.take(reconciler).await };
         if !checks::verify_resources_deleted(reconciler, self.config_maps.tenant_namespace, record, &names)
             .await?
         {
@@ -291,6 +305,18 @@ impl RecordReconciler<'_> {
         }
 
         let before = record.clone();
+        let lacks_point = |name: &String| {
+            verdict != Verdict::Delete
+                && backed_up.contains(name.as_str())
+                && !decision.confirmed.contains(name)
+        };
+        let postponed =
+            Vec::from_iter(due.extract_if(.., |(name, _)| lacks_point(name)).map(|(name, _)| name.clone()));
+        if verdict == Verdict::AskUser {
+            record.awaiting_confirmation.extend(postponed.iter().cloned());
+            state.last_point.given_up.extend(postponed.iter().cloned());
+        }
+
         let mut result = Ok(());
         for batch in due.chunks(MAX_DELETIONS_PER_REQUEST) {
             result = delete_batch(reconciler, batch, record, state).await;
@@ -301,6 +327,9 @@ impl RecordReconciler<'_> {
 
         self.config_maps.save(&before, record).await?;
         result?;
+        if !postponed.is_empty() {
+            return Ok(Some(SETTLE_PERIOD));
+        }
         Ok((decision.delete.len() > due.len()).then_some(Duration::ZERO))
     }
 }

@@ -46,6 +46,8 @@ pub struct DeletionContext {
     pub already_confirmed: BTreeSet<String>,
     /// Topics whose resources are gone without a delete event, so that their last policy is unknown.
     pub unobserved: BTreeSet<String>,
+    /// Topics whose last records could not be backed up.
+    pub without_point: BTreeSet<String>,
     /// RBAC forbids reading the CRD or the namespace, so every deletion needs confirmation.
     pub is_forbidden: bool,
     /// `spec.topicDeletion.maxUnconfirmed`.

@@ -8,6 +8,7 @@ use super::{
     outdated,
     plan::{self, ExistingTopic, ResourcesByTopic, TopicPlan, TopicResources, TopicStep},
     resource::{Overrides, Topic},
+    restored_retention::RetentionGuard,
     status::update::{ObservedTopic, StatusUpdate},
     tenancy,
 };
@@ -110,6 +111,8 @@ pub struct TopicSnapshot<'a, 'k> {
     pub image: &'k MetadataImage,
     /// The cluster's tenants, unless they are unknown.
     pub grants: Option<&'k Grants>,
+    /// Withholds a shorter retention from restored topics, unless the user has consented.
+    pub retention_guard: Option<&'k RetentionGuard>,
     /// Recent attempts that must not be repeated yet.
     pub attempts: &'k RecentAttempts,
     /// Topics that this process has created lately.
@@ -171,6 +174,9 @@ impl<'a> TopicSnapshot<'a, '_> {
             rejected = Some(over_limit.clone());
         }
 
+        let guarded = self.retention_guard.zip(existing.as_ref());
+        let withheld = guarded.and_then(|(guard, existing)| guard.withhold(owner, existing, &mut steps));
+
         let mut failure =
             rejected.map(|rejection| Outcome::degraded(rejection.reason, rejection.message, false));
         steps.retain(|step| match self.attempts.find_in_backoff(name, step, self.now) {
@@ -181,7 +187,8 @@ impl<'a> TopicSnapshot<'a, '_> {
             None => true,
         });
 
-        let outcome = failure
+        let outcome = withheld
+            .or(failure)
             .or_else(|| plan::replication_mismatch(owner, self.image))
             .or_else(|| tenancy::unknown_reader(owner, self.grants?))
             .unwrap_or_else(|| ready(&adoption::adopted_config(owner, existing.as_ref())));

@@ -21,6 +21,7 @@ fn snapshot_of<'a, 'k>(
     attempts: &'k RecentAttempts,
 ) -> TopicSnapshot<'a, 'k> {
     TopicSnapshot {
+        retention_guard: None,
         by_topic,
         image: &cluster.image,
         grants: None,

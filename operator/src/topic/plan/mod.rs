@@ -157,6 +157,8 @@ pub struct ExistingTopic {
     pub is_restored: bool,
     /// The point that the whole cluster was restored to, in Unix milliseconds.
     pub cluster_restored_to_ms: Option<i64>,
+    /// Whether both it and the whole cluster come from a backup.
+    pub is_from_cluster_restore: bool,
     /// Whether its `min.insync.replicas` is an override that the operator set after a scale-up.
     pub has_pinned_min_isr: bool,
 }
@@ -175,6 +177,8 @@ impl ExistingTopic {
             config: config.unwrap_or_default(),
             is_restored,
             cluster_restored_to_ms,
+            is_from_cluster_restore: cluster_restored_to_ms.is_some()
+                && crate::metadata::is_from_backup(topic),
             has_pinned_min_isr: min_isr_pins::is_pinned(image, name),
         })
     }

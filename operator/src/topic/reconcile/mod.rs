@@ -10,6 +10,7 @@ use super::{
     plan::{self, ResourcesByTopic},
     resource::{Overrides, Topic},
     restore,
+    restored_retention::RetentionGuard,
     status::{
         StatusBackoff, WrittenStatus,
         update::{ObservedTopic, StatusUpdate},
@@ -100,6 +101,8 @@ pub struct TopicReconciler<'a> {
     pub cluster: &'a KafkaCluster,
     /// The cluster's `KafkaTopic`s, grouped by Kafka topic name.
     pub by_topic: &'a ResourcesByTopic<'a>,
+    /// See [`TopicSnapshot::retention_guard`].
+    pub retention_guard: Option<&'a RetentionGuard>,
     /// The admin client that applies changes.
     pub admin: Admin,
     /// State shared by all controllers.
@@ -200,7 +203,15 @@ pub async fn reconcile_topics(
     }
 
     let admin = context.kafka.any_broker(&input.key);
-    let reconciler = TopicReconciler { input, cluster, by_topic: &by_topic, admin, context };
+    let guard = RetentionGuard::of(cluster);
+    let reconciler = TopicReconciler {
+        input,
+        cluster,
+        by_topic: &by_topic,
+        retention_guard: guard.as_ref(),
+        admin,
+        context,
+    };
     reconciler.reconcile(image.ok_or(TopicReconcileError::MetadataUnavailable)?, state, progress).await?;
     write_status_batch(input, |topic| rejection(topic, input), state, progress, context).await
 }
@@ -282,7 +293,15 @@ impl<'a> TopicReconciler<'a> {
         'a: 'k,
     {
         let grants = self.input.grants.as_ref();
-        TopicSnapshot { by_topic: self.by_topic, image, grants, attempts, creations, now: self.input.now }
+        TopicSnapshot {
+            by_topic: self.by_topic,
+            image,
+            grants,
+            retention_guard: self.retention_guard,
+            attempts,
+            creations,
+            now: self.input.now,
+        }
     }
 
     /// Plans and applies changes, updates the deletion records, deletes topics, and writes statuses.
@@ -370,7 +389,8 @@ fn record_no_ops<'a>(
     now: Duration,
 ) {
     let TopicState { attempts, creations, .. } = state;
-    let snapshot = TopicSnapshot { by_topic, image, grants: None, attempts, creations, now };
+    let snapshot =
+        TopicSnapshot { by_topic, image, grants: None, retention_guard: None, attempts, creations, now };
     let no_ops: Vec<_> = applied.map(|entry| (entry.name, snapshot.no_op_steps(entry))).collect();
     for (name, step) in no_ops.iter().flat_map(|(name, steps)| steps.iter().map(move |step| (name, step))) {
         attempts.record_no_op(name, step, now);

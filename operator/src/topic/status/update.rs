@@ -5,6 +5,7 @@ use crate::topic::{
     origin::Origin,
     outdated,
     resource::{Overrides, Topic},
+    restored_retention::RETENTION_WITHHELD,
 };
 use jiff::Timestamp;
 use ottla_api::{KafkaTopicStatus, conditions::Outcome, ids::Uuid};
@@ -63,7 +64,7 @@ impl<'a> StatusUpdate<'a> {
     /// Like `new`, but keeps the topic ID, partition count, origin and adopted config of the current status.
     /// A status that records a withheld config is not replaced.
     pub fn conditions_only(topic: &'a Topic, outcome: Outcome, at: Timestamp) -> Option<Self> {
-        if outdated::is_withheld(topic) {
+        if outdated::is_withheld(topic) || topic.status_digest.has_reason(RETENTION_WITHHELD) {
             return None;
         }
 

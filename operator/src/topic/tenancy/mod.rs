@@ -22,6 +22,7 @@ use ottla_api::{
     conditions::Outcome,
     tenant::{TenantUsage, TopicConfigPolicy},
 };
+use ottla_backup::restore::TenantGrant;
 use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc};
@@ -43,16 +44,19 @@ fn tenant_of<'a>(topic: &Topic, grants: &'a Grants) -> Option<&'a KafkaTenant> {
     grants.find(topic.tenant_namespace()?, topic.topic_name())
 }
 
-/// The earliest point that the resource may restore. There is no limit in the cluster's namespace.
+/// The points and the groups that the resource may restore. There is no limit in the cluster's namespace.
 ///
 /// # Errors
 /// The time of the grant is unknown.
-pub fn earliest_restore_point(topic: &Topic, grants: Option<&Grants>) -> Result<Option<TimestampMs>, String> {
+pub fn restore_grant(topic: &Topic, grants: Option<&Grants>) -> Result<Option<TenantGrant>, String> {
     let Some(namespace) = topic.tenant_namespace() else { return Ok(None) };
 
     let tenant = grants.and_then(|grants| tenant_of(topic, grants));
-    match tenant.and_then(|tenant| grant_times::earliest_restore_point(tenant, namespace)) {
-        Some(time) => Ok(Some(TimestampMs(time.as_millisecond()))),
+    match tenant.and_then(|tenant| Some((tenant, grant_times::earliest_restore_point(tenant, namespace)?))) {
+        Some((tenant, time)) => {
+            let granted_at = TimestampMs(time.as_millisecond());
+            Ok(Some(TenantGrant { prefix: tenant.spec.prefix.clone(), granted_at }))
+        }
         None => Err(format!(
             "the KafkaTenant's status.grantedAt has no time for namespace {namespace}, so the backup may \
              hold another team's records; if this persists, ask the cluster's owner to run kubectl ottla \
@@ -171,7 +175,6 @@ fn forbidden_restore(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
         _ if restore.cluster_id.is_some() => {
             ("clusterId", "the tenant has no grant for another cluster".into())
         }
-        _ if restore.group_offsets => ("groupOffsets", "it also resets the groups of other tenants".into()),
         _ => return None,
     };
     Some(format!(

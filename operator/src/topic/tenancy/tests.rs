@@ -143,7 +143,7 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
             {
                 applied += 1;
                 assert!(owns(admission.owner, restore.topic.as_deref().unwrap_or(name)), "seed {seed}");
-                assert!(!restore.group_offsets && restore.cluster_id.is_none(), "seed {seed}");
+                assert!(restore.cluster_id.is_none(), "seed {seed}");
             }
         }
     }
@@ -195,13 +195,16 @@ fn readers_are_frozen_while_the_prefix_owner_is_ambiguous() {
 #[test]
 fn only_a_tenants_restore_is_limited_and_it_is_refused_without_a_grant_time() {
     let earliest = |topic: &Topic, tenant| {
-        earliest_restore_point(topic, Some(&Grants::new(&secured_cluster(), vec![tenant], &image(&[]))))
+        restore_grant(topic, Some(&Grants::new(&secured_cluster(), vec![tenant], &image(&[]))))
     };
     let of_tenant = topic("red", "red.a", 0, &json!({}));
     let mut red = tenant("red", 0, &json!({}));
     red.status.get_or_insert_default().usage = Some(TenantUsage::default());
 
-    assert_eq!(earliest(&of_tenant, red.clone()), Ok(Some(TimestampMs(1_000_001_000))));
+    assert_eq!(
+        earliest(&of_tenant, red.clone()),
+        Ok(Some(TenantGrant { prefix: "red.".to_owned(), granted_at: TimestampMs(1_000_001_000) }))
+    );
     assert_eq!(earliest(&fixtures::topic("red.a", 0, &json!({})), red.clone()), Ok(None));
 
     red.metadata.creation_timestamp = None;

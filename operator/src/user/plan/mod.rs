@@ -135,9 +135,9 @@ impl<'a> ExistingUsers<'a> {
         principals.filter_map(|principal| principal.strip_prefix("User:")).chain(with_password).collect()
     }
 
-    /// The time that the cluster was restored to, in Unix milliseconds.
-    pub fn restored_point_ms(&self) -> Option<i64> {
-        ottla_backup::state::restored_point(self.image).map(|restore_point| restore_point.0)
+    /// The time as of which a restored cluster got its passwords and ACLs, in Unix milliseconds.
+    pub fn restored_access_ms(&self) -> Option<i64> {
+        ottla_backup::state::access_time(self.image).map(|time| time.0)
     }
 
     fn quota(&self, username: &str, key: &str) -> Option<f64> {

@@ -93,8 +93,8 @@ impl<'a> TenantView<'a> {
 
         // A record without a cluster ID is from an earlier release. An upgrade must not revoke anything.
         let cluster_id_changed = !recorded.cluster_id.is_empty() && recorded.cluster_id != cluster_id;
-        let is_restored =
-            self.existing_users.restored_point_ms().is_some() && (cluster_id_changed || recorded.is_restored);
+        let is_restored = self.existing_users.restored_access_ms().is_some()
+            && (cluster_id_changed || recorded.is_restored);
 
         let is_same_cluster = recorded.cluster == self.cluster_uid && recorded.cluster_id == cluster_id;
         let deleted_users_read_at =
@@ -118,7 +118,7 @@ impl<'a> TenantView<'a> {
         let is_in_backup = self.source_id() == Some(&recorded.cluster_id)
             && self
                 .existing_users
-                .restored_point_ms()
+                .restored_access_ms()
                 .is_some_and(|point_ms| point_ms / 1000 > recorded.deleted_users_read_at);
 
         UserRecovery {

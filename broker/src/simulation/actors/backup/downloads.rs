@@ -103,7 +103,8 @@ impl FaultyReplica<'_> {
         };
 
         self.fill(&mut prefix).await?;
-        prefix.seal().and_then(|sealed| log.finish_restore(sealed, NOW)).map_err(BackupError::unavailable)
+        log.finish_restore(prefix.seal().map_err(BackupError::unavailable)?, NOW)
+            .map_err(BackupError::unavailable)
     }
 
     /// Returns whether there may be more to copy.

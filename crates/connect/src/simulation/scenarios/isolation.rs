@@ -228,7 +228,8 @@ fn workers_take_over_no_user_and_no_object() {
 #[test]
 fn existing_storage_topics_are_used_but_never_managed() {
     let mut harness = Harness::new(0, CLUSTER_NAMESPACE);
-    let facts = |is_compacted| TopicFacts { id: "old".to_owned(), partitions: 25, is_compacted };
+    let facts =
+        |is_compacted| TopicFacts { id: "old".to_owned(), partitions: 25, is_compacted, is_restored: false };
     harness.world().kafka.data.topics.insert("kafka.pipes.offsets".to_owned(), facts(false));
     apply_workers(&harness, CONNECT, &json!({}));
     assert!(harness.wait_for_reason(Connect, CONNECT, "TopicUnsuitable", 20).contains("cleanup.policy"));

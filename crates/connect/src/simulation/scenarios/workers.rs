@@ -192,6 +192,9 @@ fn restore_within(harness: &mut Harness, seconds: u64) {
     harness.wait_for_old_workers(seconds);
 
     harness.world().kafka.state = ClusterState::Running;
+    harness.wait_for_reason(Connect, CONNECT, "HeldAfterRestore", 30);
+    harness.run_for(120);
+    harness.world().kafka.resumed_epoch += 1;
     harness.wait_for_connector("orders", 90);
 }
 

@@ -66,7 +66,7 @@ impl<K: ModernGroupType> Groups<K> {
         self.by_id.values().map(|group| group as _)
     }
 
-    fn get_dyn(&self, id: &Str) -> Option<&dyn AnyGroup> {
+    pub(super) fn get_dyn(&self, id: &Str) -> Option<&dyn AnyGroup> {
         self.get(id).map(|group| group as _)
     }
 

@@ -32,15 +32,49 @@ impl Shard {
         commit: CommitOffsets,
         context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        if commit.group.len().saturating_mul(commit.partitions.len()) > MAX_GROUP_ID_BYTES_PER_COMMIT {
-            return Err(ErrorCode::InvalidCommitOffsetSize);
-        }
+        check_size(&commit.group, &commit.partitions)?;
         self.check_commit(&commit, context)?;
+        Ok(self.write_offsets(&commit.group, commit.partitions, commit.retention_ms, context))
+    }
+
+    /// Sets the offsets for a topic that was restored from a backup. The group's members may go on with its
+    /// other topics. Returns the outcome for each partition.
+    ///
+    /// # Errors
+    /// It is a share group, or the commit is too large.
+    pub fn restore_offsets(
+        &mut self,
+        group: &Str,
+        partitions: Vec<CommitPartition>,
+        context: &mut WriteContext<Self>,
+    ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        check_size(group, &partitions)?;
+        if self.shares.get(group).is_some() {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
+        Ok(self.write_offsets(group, partitions, None, context))
+    }
+
+    /// Whether a member of the group, which can be of any type, subscribes to the topic.
+    pub fn has_subscriber(&self, group: &Str, topic: &Str) -> bool {
+        let classic = self.classic_groups.get(group).filter(|group| !group.members().is_empty());
+        let modern = self.consumer_or_streams_group(group).or_else(|| self.shares.get_dyn(group));
+        classic.is_some_and(|group| group.may_consume(topic))
+            || modern.is_some_and(|group| group.size() > 0 && group.may_consume(topic))
+    }
+
+    fn write_offsets(
+        &mut self,
+        group: &Str,
+        partitions: Vec<CommitPartition>,
+        retention_ms: Option<i64>,
+        context: &mut WriteContext<Self>,
+    ) -> Vec<ErrorCode> {
         context.set_oversize_error(ErrorCode::InvalidCommitOffsetSize);
 
         let now = context.now.wall_ms;
-        let mut results = Vec::with_capacity(commit.partitions.len());
-        for partition in commit.partitions {
+        let mut results = Vec::with_capacity(partitions.len());
+        for partition in partitions {
             // Kafka counts UTF-16 characters.
             if partition.metadata.encode_utf16().count() > self.config.offset_metadata_max_bytes {
                 results.push(ErrorCode::OffsetMetadataTooLarge);
@@ -52,15 +86,15 @@ impl Shard {
                 leader_epoch: partition.leader_epoch,
                 metadata: partition.metadata,
                 commit_timestamp_ms: now,
-                expire_timestamp_ms: commit.retention_ms.map(|retention| now.saturating_add(retention)),
+                expire_timestamp_ms: retention_ms.map(|retention| now.saturating_add(retention)),
                 topic_id: partition.topic_id,
                 sequence: 0,
             });
             let index = (partition.topic, partition.partition);
-            context.write(self, GroupRecord::Offset { group: commit.group.clone(), index, offset });
+            context.write(self, GroupRecord::Offset { group: group.clone(), index, offset });
             results.push(ErrorCode::None);
         }
-        Ok(results)
+        results
     }
 
     /// Handles OffsetFetch from the replicated state. With `require_stable`, waits for earlier commits to be
@@ -221,6 +255,11 @@ fn replicated_offsets<'a>(group: &Str, context: &'a WriteContext<Shard>) -> Repl
         }
     }
     replicated
+}
+
+fn check_size(group: &Str, partitions: &[CommitPartition]) -> Result<(), ErrorCode> {
+    let is_too_large = group.len().saturating_mul(partitions.len()) > MAX_GROUP_ID_BYTES_PER_COMMIT;
+    if is_too_large { Err(ErrorCode::InvalidCommitOffsetSize) } else { Ok(()) }
 }
 
 /// `unit_of` maps a partition to the partition or task that a member must own to commit for it.

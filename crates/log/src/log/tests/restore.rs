@@ -56,7 +56,7 @@ fn log_awaiting_restore(start: i64) -> (FaultyDisk, Log) {
 fn download(mut prefix: RestoredPrefix) -> Result<SealedPrefix, AppendError> {
     backup().iter().try_for_each(|batch| prefix.push(batch))?;
     assert!(prefix.remaining().is_empty());
-    Ok(prefix.seal()?)
+    prefix.seal()
 }
 
 fn restore(log: &mut Log) -> Result<(), AppendError> {
@@ -254,7 +254,7 @@ fn compaction_gaps_in_a_backup_are_not_reported_as_missing_offsets() {
     for base in (2..END.0).step_by(4) {
         prefix.push(&batch(BatchBuilder::new(base).leader_epoch(0), 2)).unwrap();
     }
-    prefix.seal().and_then(|sealed| log.finish_restore(sealed, NOW)).unwrap();
+    log.finish_restore(prefix.seal().unwrap(), NOW).unwrap();
 
     assert!(log.segment_count() > 2);
     for offset in 0..END.0 {

@@ -1,6 +1,7 @@
 //! Reads complete batches as segment file regions, and lists the aborted transactions among them.
 
 use super::{LogView, unless_outdated};
+use crate::empty_batch::GAP_BATCH_OFFSETS;
 use crate::error::{LogError, ReadError};
 use crate::log::LogSlice;
 use crate::log::tail::BatchLocation;
@@ -79,8 +80,8 @@ impl LogView {
     }
 
     /// The offset at which a consumer's read from `offset` should start, skipping segments that contain only
-    /// an empty batch. Earlier releases left long runs of them, and librdkafka fails after about ten such
-    /// responses.
+    /// an empty batch. Earlier releases left long runs of them, as the gap after a restore does, and librdkafka
+    /// fails after about ten such responses.
     ///
     /// The last batch below `up_to` is not skipped, so that the consumer reaches the end. Does no I/O.
     #[must_use]
@@ -90,7 +91,9 @@ impl LogView {
         }
 
         let is_skipped = |(segment, next): &(&Segment, &Segment)| {
-            let is_emptied = segment.size() == EMPTIED_SIZE && self.was_cleaned_below(next.base());
+            let is_gap = next.base().0.saturating_sub(segment.base().0) == GAP_BATCH_OFFSETS;
+            let is_emptied =
+                segment.size() == EMPTIED_SIZE && (is_gap || self.was_cleaned_below(next.base()));
             is_emptied && next.size() > 0 && next.base() < up_to
         };
         let pairs = self.segments_from(offset).zip(self.segments_from(offset).skip(1));

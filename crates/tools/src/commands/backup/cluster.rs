@@ -9,10 +9,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use ottla_backup::protocol::{
-    BackupCall as _, BackupStatus, CreateRestorePointRequest, DamagedTopicRestore, ProblemKind,
-    StatusRequest, TopicRestore, TopicRestored,
+    BackupCall as _, BackupStatus, CreateRestorePointRequest, ProblemKind, StatusRequest, TopicRestore,
+    TopicRestored, released,
 };
-use ottla_backup::restore::CONSUMER_NOTICE;
 use ottla_backup::state::LostRange;
 use ottla_backup::time;
 use ottla_log::TimestampMs;
@@ -45,9 +44,15 @@ pub(super) struct RestoreTopic {
     /// Use the backup of another cluster, such as the one that this cluster was restored from
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
-    /// Also restore the committed offsets of consumer groups and share groups that have no members now
+    /// Restore the offsets of its consumer groups and share groups even under a new name
     #[arg(long)]
     group_offsets: bool,
+    /// Do not restore the offsets of its groups
+    #[arg(long, conflicts_with = "group_offsets")]
+    no_group_offsets: bool,
+    /// Give new records the offsets of lost ones. A consumer that stores its own offsets can then skip them
+    #[arg(long)]
+    no_offset_gap: bool,
     /// Leave out the records of missing or corrupt packs, and list their offsets
     #[arg(long)]
     allow_damaged: bool,
@@ -65,6 +70,8 @@ impl RestoreTopic {
             point,
             cluster_id: source_cluster_id,
             group_offsets,
+            no_group_offsets,
+            no_offset_gap,
             allow_damaged,
             wait,
         } = self;
@@ -75,13 +82,14 @@ impl RestoreTopic {
             topic,
             new_name: name.clone(),
             point: point.choice(),
-            group_offsets,
+            group_offsets: (group_offsets || no_group_offsets).then_some(group_offsets),
+            omits_offset_gap: no_offset_gap,
+            allows_damaged: allow_damaged,
+            tenant: None,
         };
-        let request =
-            if allow_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
 
         let address = client.cluster(false).await?.1.first().context("the cluster has no broker")?.address();
-        let response = client.call(&address, &request, RESTORE_TIMEOUT).await;
+        let response = client.call(&address, &request.into_kafka(), RESTORE_TIMEOUT).await;
         let restored: TopicRestored = TopicRestore::result_of(
             &response.with_context(|| format!("check whether the topic {name} was created"))?,
         )?;
@@ -89,12 +97,11 @@ impl RestoreTopic {
         let point = time::format(restored.point);
         let hold_until = time::format(restored.hold_until);
         out.text(format_args!("Restored the topic {name} as of {point} ({}).", size(restored.bytes)));
-        restored.details.warnings.iter().for_each(|warning| out.warning(format_args!("Warning: {warning}.")));
-        restored.details.lost.iter().for_each(|range| out.warning(format_args!("Lost records: {range}.")));
+        restored.warnings.iter().for_each(|warning| out.warning(format_args!("Warning: {warning}.")));
+        restored.lost.iter().for_each(|range| out.warning(format_args!("Lost records: {range}.")));
         out.text(format_args!(
             "Its retention.ms applies again from {hold_until}. The hold command changes that."
         ));
-        out.text(format_args!("Note: {CONSUMER_NOTICE}."));
 
         let groups = |is_restored: bool| {
             restored
@@ -116,14 +123,14 @@ impl RestoreTopic {
         out.json(&json!({
             "topic": name, "point": point, "bytes": restored.bytes, "retentionResumes": hold_until,
             "restoredGroups": groups(true), "skippedGroups": groups(false),
-            "warnings": restored.details.warnings, "lost": lost_json(&restored.details.lost),
+            "warnings": restored.warnings, "lost": lost_json(&restored.lost),
         }));
 
         if wait {
             wait_for_download(&client, &name).await?;
         }
         if allow_damaged {
-            report_download_losses(&client, &name, &restored.details.lost, out).await?;
+            report_download_losses(&client, &name, &restored.lost, out).await?;
         }
         Ok(())
     }
@@ -136,8 +143,7 @@ async fn report_download_losses(
     out: Output,
 ) -> anyhow::Result<()> {
     let status = cluster_status(client).await?;
-    for lost in status.details.lost.iter().filter(|range| range.topic == *topic && !reported.contains(range))
-    {
+    for lost in status.lost.iter().filter(|range| range.topic == *topic && !reported.contains(range)) {
         out.warning(format_args!("Lost records: {lost}."));
     }
     if status.downloading.contains(topic) {
@@ -177,7 +183,10 @@ pub(super) async fn create_restore_point(client: &Client, out: Output) -> anyhow
 }
 
 async fn broker_status(client: &Client, id: i32) -> anyhow::Result<BackupStatus> {
-    Ok(StatusRequest::result_of(&client.send_to_node(id, &StatusRequest.into_kafka()).await?)?)
+    match StatusRequest::result_of(&client.send_to_node(id, &StatusRequest.into_kafka()).await?) {
+        Ok(status) => Ok(status),
+        Err(_) => Ok(StatusRequest::result_of(&client.send_to_node(id, &released::status_request()).await?)?),
+    }
 }
 
 async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()> {
@@ -207,7 +216,7 @@ async fn cluster_status(client: &Client) -> anyhow::Result<BackupStatus> {
 /// The backup coordinator's status, with the download progress and the warnings of all brokers.
 fn merge_statuses(statuses: Vec<BackupStatus>) -> BackupStatus {
     let mut warnings: BTreeMap<ProblemKind, String> =
-        statuses.iter().flat_map(|status| status.details.problems.clone()).collect();
+        statuses.iter().flat_map(|status| status.problems.clone()).collect();
     warnings.retain(|kind, _| kind.is_warning());
 
     let mut merged = BackupStatus {
@@ -215,17 +224,17 @@ fn merge_statuses(statuses: Vec<BackupStatus>) -> BackupStatus {
         download_problem: statuses.iter().find_map(|status| status.download_problem.clone()),
         ..statuses
             .into_iter()
-            .max_by_key(|status| (status.is_coordinator, status.details.is_enabled))
+            .max_by_key(|status| (status.is_coordinator, status.is_enabled))
             .unwrap_or_default()
     };
-    merged.details.problems.extend(warnings);
+    merged.problems.extend(warnings);
     merged
 }
 
 pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     let status = cluster_status(client).await?;
     let failures = failures(&status, TimestampMs(UNIX_EPOCH.elapsed()?.as_millis().try_into()?));
-    let problems = status.details.problems.iter();
+    let problems = status.problems.iter();
     let warnings: Vec<_> = problems.filter(|(kind, _)| kind.is_warning()).map(|(_, text)| text).collect();
 
     let [oldest, newest, restored] = [status.oldest_point, status.newest_point, status.restored_point]
@@ -248,21 +257,18 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
         };
         line("Downloading:", &format_args!("{}{remaining}", joined(&status.downloading, ", ")));
     }
-    status.details.lost.iter().for_each(|range| line("Lost records:", range));
-    hold_lines(&status.details.holds).iter().for_each(|hold| line("Retention hold:", hold));
-    if !status.details.holds.is_empty() {
-        line("Note:", &CONSUMER_NOTICE);
-    }
+    status.lost.iter().for_each(|range| line("Lost records:", range));
+    hold_lines(&status.holds).iter().for_each(|hold| line("Retention hold:", hold));
     warnings.iter().for_each(|warning| line("Warning:", warning));
 
     let holds: BTreeMap<_, _> =
-        status.details.holds.iter().map(|(topic, until)| (topic, time::format(*until))).collect();
+        status.holds.iter().map(|(topic, until)| (topic, time::format(*until))).collect();
     out.json(&json!({
         "enabled": status.is_coordinator, "oldestPoint": oldest, "newestPoint": newest, "problem": problem,
         "restoredPoint": restored, "revoked": status.revoked, "downloading": status.downloading,
         "remainingBytes": status.remaining_bytes, "downloadProblem": download_problem,
-        "problems": failures, "warnings": warnings, "indexBytes": status.details.index_bytes,
-        "lost": lost_json(&status.details.lost), "retentionHolds": holds,
+        "problems": failures, "warnings": warnings, "indexBytes": status.index_bytes,
+        "lost": lost_json(&status.lost), "retentionHolds": holds,
     }));
 
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -284,7 +290,7 @@ fn hold_lines(holds: &BTreeMap<String, TimestampMs>) -> Vec<String> {
 /// The problems that make the status command fail, including checks that older brokers do not make
 /// themselves.
 fn failures(status: &BackupStatus, now: TimestampMs) -> Vec<String> {
-    let mut problems = status.details.problems.clone();
+    let mut problems = status.problems.clone();
     problems.retain(|kind, _| !kind.is_warning());
     if status.is_coordinator && status.newest_point.is_none() {
         problems
@@ -302,7 +308,7 @@ fn failures(status: &BackupStatus, now: TimestampMs) -> Vec<String> {
             .problem
             .as_ref()
             .map(|problem| format!("the last attempt gave no complete restore point: {problem}")),
-        (status.details.is_enabled && !status.is_coordinator).then(|| NO_COORDINATOR.to_owned()),
+        (status.is_enabled && !status.is_coordinator).then(|| NO_COORDINATOR.to_owned()),
     ];
     first.into_iter().flatten().chain(problems.into_values()).collect()
 }
@@ -328,19 +334,19 @@ mod tests {
     #[test]
     fn the_status_has_the_warnings_of_all_brokers() {
         let mut other = BackupStatus::default();
-        other.details.problems.insert(ProblemKind::OutdatedAllowed, "remove it".to_owned());
+        other.problems.insert(ProblemKind::OutdatedAllowed, "remove it".to_owned());
 
         let merged = merge_statuses(vec![coordinator(Some(NOW)), other]);
 
         assert!(merged.is_coordinator);
-        assert_eq!(merged.details.problems[&ProblemKind::OutdatedAllowed], "remove it");
+        assert_eq!(merged.problems[&ProblemKind::OutdatedAllowed], "remove it");
     }
 
     #[test]
     fn the_status_fails_for_denied_deletes_but_only_warns_about_memory() {
         let mut status = coordinator(Some(NOW));
-        status.details.problems.insert(ProblemKind::LowMemory, "large".to_owned());
-        status.details.problems.insert(ProblemKind::CollectionFailing, "denied".to_owned());
+        status.problems.insert(ProblemKind::LowMemory, "large".to_owned());
+        status.problems.insert(ProblemKind::CollectionFailing, "denied".to_owned());
         assert_eq!(failures(&status, NOW), ["denied"]);
     }
 }

@@ -77,11 +77,12 @@ pub(super) async fn run(directory: &Path, source: &DrillSource<'_>) -> anyhow::R
     stderrln!("Starting a temporary broker from the backup");
     let broker = DrillBroker::start(directory, source)?;
     let address = broker.address;
-    broker.run_until_done(read(address)).await
+    let login = broker.login.clone();
+    broker.run_until_done(read(address, &login)).await
 }
 
-async fn read(address: SocketAddr) -> anyhow::Result<DrillReport> {
-    let client = connect(address).await?;
+async fn read(address: SocketAddr, login: &str) -> anyhow::Result<DrillReport> {
+    let client = connect(address, login).await?;
     let response = client.send(&StatusRequest.into_kafka()).await.context("the broker does not serve")?;
     let restore_point_time =
         StatusRequest::result_of(&response)?.restored_point.context("the broker restored nothing")?;
@@ -92,9 +93,12 @@ async fn read(address: SocketAddr) -> anyhow::Result<DrillReport> {
     Ok(DrillReport { restore_point_time, offsets, groups, fetched_partitions })
 }
 
-async fn connect(address: SocketAddr) -> anyhow::Result<Client> {
+async fn connect(address: SocketAddr, login: &str) -> anyhow::Result<Client> {
     let mut properties = Properties::default();
     properties.set("bootstrap.servers", address);
+    properties.set("security.protocol", "SASL_PLAINTEXT");
+    properties.set("sasl.mechanism", "PLAIN");
+    properties.set("sasl.jaas.config", login);
     properties.set("request.timeout.ms", RESTORE_TIMEOUT.as_millis());
     properties.set("default.api.timeout.ms", RESTORE_TIMEOUT.as_millis());
     let client = Client::new(&properties)?;

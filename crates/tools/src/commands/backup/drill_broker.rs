@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, anyhow};
-use ottla_backup::restore::CONSUMER_NOTICE;
 use ottla_backup::{RestorePointSelector, time};
+use ottla_common::random_uuid;
 use ottla_config::RESTORE_STORE_PREFIX;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -19,9 +19,15 @@ use crate::properties::Properties;
 
 const BROKER_BINARY: &str = "ottla-broker";
 const LOG_FILE: &str = "broker.log";
+const LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const PRINTED_LOG_LINES: usize = 20;
-const FIXED_PROPERTIES: [(&str, &str); 6] = [
+const FIXED_PROPERTIES: [(&str, &str); 11] = [
     ("controller.listener.names", "CONTROLLER"),
+    ("inter.broker.listener.name", "DRILL"),
+    ("listener.security.protocol.map", "DRILL:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT"),
+    ("sasl.enabled.mechanisms", "PLAIN"),
+    ("sasl.mechanism.controller.protocol", "PLAIN"),
+    ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
     ("ottla.http.listener", ""),
     ("ottla.restore.brokers", "1"),
     ("ottla.restore.drill", "true"),
@@ -41,6 +47,8 @@ pub(super) struct DrillSource<'a> {
 /// Dropping it kills the process and removes its files.
 pub(super) struct DrillBroker {
     pub address: SocketAddr,
+    /// The only login, as `sasl.jaas.config`. Without it, every local user could read the backup.
+    pub login: String,
     process: Child,
     work_dir: TempDir,
 }
@@ -56,13 +64,19 @@ impl DrillBroker {
 
         let [address, controller] = free_addresses().context("failed to find free ports on 127.0.0.1")?;
         let mut properties = source.properties();
-        properties.set("listeners", format!("PLAINTEXT://{address},CONTROLLER://{controller}"));
+        properties.set("listeners", format!("DRILL://{address},CONTROLLER://{controller}"));
+        let password = random_uuid().context("failed to generate a password")?;
+        let login = format!(r#"{LOGIN_MODULE} required username="drill" password="{password}""#);
+        for listener in ["drill", "controller"] {
+            let key = format!("listener.name.{listener}.plain.sasl.jaas.config");
+            properties.set(&key, format!(r#"{login} user_drill="{password}";"#));
+        }
         properties.set("log.dirs", work_dir.path().join("data").display());
 
         let process = spawn(work_dir.path(), &properties).with_context(|| {
             format!("failed to start {BROKER_BINARY}, which must be next to this program or in the PATH")
         })?;
-        Ok(Self { address, process, work_dir })
+        Ok(Self { address, login: login + ";", process, work_dir })
     }
 
     /// Runs `work` unless the broker exits first, and then stops the broker.
@@ -89,7 +103,7 @@ impl DrillBroker {
 
     /// Prints the end of the broker's log, and adds its last line to the error.
     fn with_log(error: anyhow::Error, log: &str) -> anyhow::Error {
-        let relevant = log.lines().rev().filter(|line| !line.is_empty() && !line.contains(CONSUMER_NOTICE));
+        let relevant = log.lines().rev().filter(|line| !line.is_empty());
         let newest: Vec<_> = relevant.take(PRINTED_LOG_LINES).collect();
         newest.iter().rev().for_each(|line| stderrln!("{line}"));
 

@@ -2,6 +2,7 @@
 //! retention on a restored topic.
 
 mod cluster;
+mod definition;
 mod drill;
 mod drill_broker;
 mod hold;
@@ -43,6 +44,12 @@ enum Action {
     CutOver(import::CutOverCommand),
     /// Compare an imported cluster with its restored copy, and report the writes that the copy lacks
     Compare(import::Compare),
+    /// Print the Kubernetes objects in a backup for kubectl ottla
+    #[command(hide = true)]
+    Definition(definition::PrintDefinition),
+    /// Do nothing, so that kubectl ottla can run commands in a pod whose image has no shell
+    #[command(hide = true)]
+    Idle,
 }
 
 #[derive(Debug, Args)]
@@ -75,6 +82,8 @@ impl Tool for Backup {
             Action::Import(import) => import.run(out).await,
             Action::CutOver(cut_over) => cut_over.run(out).await,
             Action::Compare(compare) => compare.run(out).await,
+            Action::Definition(print) => print.run().await,
+            Action::Idle => std::future::pending().await,
         }
     }
 }

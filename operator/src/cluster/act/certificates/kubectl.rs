@@ -20,7 +20,7 @@ use rcgen::SubjectPublicKeyInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Followed by the ID of a request.
-const ANNOTATION_PREFIX: &str = "certificate.ottla.dev/";
+const ANNOTATION_PREFIX: &str = ottla_api::names::CERTIFICATE_REQUEST_PREFIX;
 /// In seconds.
 const LIFETIME: i64 = 3600;
 const MAX_REQUESTS: usize = 64;

@@ -20,7 +20,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
 use ottla_api::{cluster::Listener, names};
-use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
+use ottla_client::admin::{REVOCATION_FILE, Revocation, RevocationList, fingerprint};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -53,6 +53,15 @@ fn merged(ca: Option<&Secret>, existing: &[Secret], now: Timestamp) -> Revocatio
     list
 }
 
+/// The certificates that the cluster in the backup had revoked. Its restore waits until they are on the list,
+/// which an export or a manifest may lack.
+fn revoked_in_backup(cluster: &ClusterKey, context: &Context) -> Vec<(String, Revocation)> {
+    let revoked =
+        context.metadata.image(cluster).map(|image| ottla_backup::state::revoked_certificates(&image));
+    let entry = |(subject, (issued_before, expires))| (subject, Revocation { issued_before, expires });
+    revoked.unwrap_or_default().into_iter().map(entry).collect()
+}
+
 /// Updates the revocation list in all Secrets. `existing` are the Secrets read at the start of the
 /// reconciliation, and `updated` are the Secrets applied since.
 ///
@@ -64,7 +73,8 @@ pub async fn distribute(
     observed: &Observed,
     context: &Context,
 ) -> Result<DistributedRevocations, WriteError> {
-    if existing.iter().all(|secret| text(secret, REVOCATION_FILE).is_none()) {
+    let from_backup = revoked_in_backup(cluster, context);
+    if from_backup.is_empty() && existing.iter().all(|secret| text(secret, REVOCATION_FILE).is_none()) {
         return Ok(DistributedRevocations::default());
     }
 
@@ -73,6 +83,7 @@ pub async fn distribute(
     let ca_name = names::clients_ca_secret(&cluster.name);
     let ca = existing.iter().find(|secret| secret.name_any() == ca_name);
     let mut list = merged(ca, existing, clock::now());
+    revocation::extend(&mut list, from_backup);
     let correction = ca.and_then(|ca| revocation::patch(ca, &list));
 
     let mut nodes: Vec<_> = existing.iter().chain(updated).filter(is_node_secret).collect();

@@ -213,6 +213,10 @@ impl SecurityFile {
             let users: Vec<_> = authorization.super_users.iter().map(|user| format!("User:{user}")).collect();
             self.set("super.users", &users.join(";"));
         }
+        let denied = Vec::from_iter(cluster.backup.denied_users.iter().map(|user| format!("User:{user}")));
+        if !denied.is_empty() {
+            self.set("ottla.authorizer.denied.users", &denied.join(";"));
+        }
         if cluster.has_enforcement_mode(protections::AUTHORIZATION, EnforcementMode::Trial) {
             self.set("ottla.authorizer.trial.enable", "true");
         }

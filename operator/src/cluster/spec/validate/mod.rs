@@ -99,7 +99,6 @@ pub fn validate(
             mistakes.into_iter().map(|mistake| mistake.message).collect(),
             warnings::of(&nodes),
             Vec::from_iter(super::adoption::warning(cluster)),
-            Vec::from_iter(super::restored::warning(cluster)),
             security::warnings(&cluster.spec, &security_overrides),
             configuration::warnings(cluster, &nodes),
             configuration::authorizer_warnings(cluster),

@@ -22,13 +22,15 @@ use ottla_api::{
     names,
     rollout::{RolloutState, RolloutStatus},
 };
+use ottla_backup::state::HoldReason;
 use std::collections::BTreeSet;
 
 type OutcomeCheck = fn(&StatusInputs<'_>) -> Option<Outcome>;
 
 /// In order of priority, from total outages to changes in a cluster that keeps serving.
-const ORDER: [OutcomeCheck; 16] = [
+const ORDER: [OutcomeCheck; 17] = [
     paused,
+    held,
     ephemeral::quorum_lost,
     quorum_lost,
     volume_not_bound,
@@ -100,6 +102,17 @@ fn paused(inputs: &StatusInputs<'_>) -> Option<Outcome> {
         "Pausing",
         format!("hibernating because of spec.mode: waiting for {} to stop", pods.join(", ")),
     ))
+}
+
+/// The brokers of a new cluster serve no client until the user has decided about its restore.
+pub fn held(inputs: &StatusInputs<'_>) -> Option<Outcome> {
+    let (reason, cause) = inputs.observed.hold.as_ref()?;
+    let message = format!("the cluster serves no client: {cause}");
+    Some(match reason {
+        HoldReason::WeakerSettings => Outcome::degraded("RestoreRefused", message, false),
+        HoldReason::BackupExists => Outcome::degraded("BackupExists", message, false),
+        HoldReason::StoreUnanswered => Outcome::degraded("BackupUnchecked", message, false),
+    })
 }
 
 /// Too many controllers have failed, and the quorum no longer responds. The first node's problem is reported

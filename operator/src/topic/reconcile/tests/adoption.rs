@@ -137,7 +137,14 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
     let cluster = input.cluster.as_ref().unwrap();
     let context = &fixture.context;
     let admin = context.kafka.admin(&fixture.key, &topic.address);
-    let reconciler = TopicReconciler { input: &input, cluster, by_topic: &by_topic, admin, context };
+    let reconciler = TopicReconciler {
+        input: &input,
+        cluster,
+        by_topic: &by_topic,
+        retention_guard: None,
+        admin,
+        context,
+    };
 
     reconciler.reconcile(stale, &mut TopicState::default(), &mut TopicProgress::default()).await.unwrap();
     assert_eq!(topic.status()["adoptedConfig"]["retention.bytes"], "-1");

@@ -289,8 +289,14 @@ impl Fixture {
 
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();
-        let reconciler =
-            TopicReconciler { input: &input, cluster, by_topic: &by_topic, admin, context: &self.context };
+        let reconciler = TopicReconciler {
+            input: &input,
+            cluster,
+            by_topic: &by_topic,
+            retention_guard: None,
+            admin,
+            context: &self.context,
+        };
         let image = Arc::new(lock(&self.metadata).image.clone());
         let mut progress = TopicProgress::default();
         reconciler.reconcile(image, state, &mut progress).await.unwrap();

@@ -1,6 +1,9 @@
 //! `KafkaObjectStore`: a bucket and its credentials. It has no status, because only brokers contact the
 //! store, and each cluster reports what its own brokers find.
 
+pub mod applied;
+pub mod mounts;
+
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,10 +1,9 @@
 //! A `KafkaObjectStore` as one cluster uses it: its location and its broker properties.
 
-use ottla_api::{
-    KafkaObjectStoreSpec,
+use super::{KafkaObjectStoreSpec, S3Encryption};
+use crate::{
     ids::{ClusterId, Uuid},
     names,
-    object_store::S3Encryption,
 };
 use serde::{Deserialize, Serialize};
 use std::net::Ipv6Addr;
@@ -266,7 +265,7 @@ fn mounted_files(keys: &[(&'static str, &str)], volume: &str) -> Vec<(&'static s
 }
 
 /// Whether `url` is an `https://` URL that brokers accept.
-pub(super) fn is_https_url(url: &str) -> bool {
+pub fn is_https_url(url: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._/:[]".contains(c);
     url.starts_with("https://") && has_valid_address(url) && url.chars().all(is_plain)
 }

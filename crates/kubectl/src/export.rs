@@ -3,18 +3,20 @@
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use ottla_api::connect::names::CONNECT;
-use ottla_api::export::{RESTORE_CAS, SETTINGS_EXPORTED};
+use ottla_api::export::RESTORE_CAS;
 use ottla_api::names::{self, OWNER, SECRETS_EXPORTED};
 use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
+use ottla_definition::export::plan;
+use ottla_definition::members::Members;
+use ottla_definition::portable::to_portable;
 use serde_json::{Value, json};
 
-use super::{members, plan, to_portable};
 use crate::cluster::{Cluster, TOPIC_AND_USER_KINDS};
 use crate::connect_resources;
 use crate::kubectl::Kubectl;
@@ -42,7 +44,7 @@ impl Export {
         export.warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
 
         let content = format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": export.items}));
-        self.write(content.as_bytes())
+        write_private_file(&self.file, content.as_bytes())
             .with_context(|| format!("failed to create {}", self.file.display()))?;
         eprintln!(
             "Exported {} objects. They include private keys, so encrypt the file and keep it outside of Kubernetes.",
@@ -50,24 +52,21 @@ impl Export {
         );
 
         let annotation = format!("{SECRETS_EXPORTED}={}", export.digest);
-        let settings = match &export.settings_digest {
-            Some(digest) => format!("{SETTINGS_EXPORTED}={digest}"),
-            None => format!("{SETTINGS_EXPORTED}-"),
-        };
         kubectl
-            .run(&["annotate", "--overwrite", &reference, &annotation, &settings])
+            .run(&["annotate", "--overwrite", &reference, &annotation])
             .context("the file is complete, but the status cannot show that")?;
         Ok(())
     }
+}
 
-    /// Never replaces a file, which could have the only copy of an earlier cluster's keys.
-    fn write(&self, content: &[u8]) -> io::Result<()> {
-        if self.file.as_os_str() == "-" {
-            return io::stdout().write_all(content).and_then(|()| io::stdout().flush());
-        }
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.file)?;
-        file.write_all(content).and_then(|()| file.sync_all())
+/// Writes to a new file, or for `-` to standard output. An existing file could have the only copy of an earlier
+/// cluster's keys.
+pub fn write_private_file(path: &Path, content: &[u8]) -> io::Result<()> {
+    if path.as_os_str() == "-" {
+        return io::stdout().write_all(content).and_then(|()| io::stdout().flush());
     }
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(content).and_then(|()| file.sync_all())
 }
 
 /// Prints the cluster, its topics, users, tenants and connectors, for version control.
@@ -79,11 +78,16 @@ pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<(
     objects.retain(|object| label(object, CONNECT).is_none());
     objects.extend(connect_resources(kubectl)?);
 
-    let mut warnings = Vec::new();
-    let members = members::select(&resource, &objects, &mut warnings);
-    warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
+    let mut members = Members::of(&resource);
+    for object in &objects {
+        members.note(object);
+    }
+    objects.retain(|object| members.admits(object));
+    for warning in &members.warnings {
+        eprintln!("WARN {warning}");
+    }
 
-    let resources = [&resource].into_iter().chain(members).map(manifest).collect();
+    let resources = [&resource].into_iter().chain(&objects).map(manifest).collect();
     let yaml = ottla_convert::Conversion { resources, findings: Vec::new() }.yaml();
     Ok(io::stdout().write_all(yaml.as_bytes())?)
 }

@@ -9,47 +9,80 @@ use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 use serde_json::{Map, Value};
 
-use crate::connect_resources::connect_of;
 use crate::object::{
     CONNECT, CONNECTOR, TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating,
-    kind, kind_and_name, list, name, set, text,
+    kafka_name, kind, kind_and_name, list, name, remove, text,
 };
+use crate::portable::with_explicit_group;
 
 /// Condition reasons of rejected resources. Such a resource has no effect now, but could take effect in a
 /// restored cluster.
 const REJECTION_REASONS: [&str; 3] = ["Conflict", "PrefixOverlaps", "TopicExists"];
 
-pub fn belongs_to_cluster(object: &Value, cluster: &Value) -> bool {
-    text(object, "/spec/cluster") == name(cluster)
-        && ["", text(cluster, "/metadata/namespace")].contains(&text(object, "/spec/clusterNamespace"))
+/// What is known about a cluster's members so far.
+#[derive(Debug)]
+pub struct Members {
+    cluster: String,
+    namespace: String,
+    connects: BTreeSet<String>,
+    owned_topics: BTreeSet<String>,
+    /// One for each member that is left out.
+    pub warnings: Vec<String>,
 }
 
-/// The cluster's members, with a warning for each one that is left out.
-pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<String>) -> Vec<&'a Value> {
-    let is_member = |object: &&Value| {
-        let connect = connect_of(object, objects)
-            .filter(|connect| exclusion_reason(connect, &BTreeSet::new()).is_none());
-        belongs_to_cluster(connect.unwrap_or(object), cluster)
-    };
-    let mut members: Vec<_> = objects.iter().filter(is_member).collect();
-    let owned_topics: BTreeSet<&str> = members
-        .iter()
-        .copied()
-        .filter(|member| kind(member) == TOPIC && is_in_effect(member))
-        .map(topic_name)
-        .collect();
+impl Members {
+    /// Starts with no member.
+    pub fn of(cluster: &Value) -> Self {
+        Self {
+            cluster: name(cluster).to_owned(),
+            namespace: text(cluster, "/metadata/namespace").to_owned(),
+            connects: BTreeSet::new(),
+            owned_topics: BTreeSet::new(),
+            warnings: Vec::new(),
+        }
+    }
 
-    members.retain(|member| {
-        let Some(cause) = exclusion_reason(member, &owned_topics) else { return true };
-        warnings.push(format!("{} is left out, because {cause}", kind_and_name(member)));
+    /// Whether [`Self::admits`] needs to know all other objects first.
+    pub fn depends_on_others(object: &Value) -> bool {
+        kind(object) == CONNECTOR || (kind(object) == TOPIC && !is_in_effect(object))
+    }
+
+    /// Whether the resource names this cluster.
+    pub fn includes(&self, object: &Value) -> bool {
+        text(object, "/spec/cluster") == self.cluster
+            && ["", &self.namespace].contains(&text(object, "/spec/clusterNamespace"))
+    }
+
+    /// Takes note of an object of the namespace.
+    pub fn note(&mut self, object: &Value) {
+        if !self.includes(object) {
+            return;
+        }
+        if kind(object) == CONNECT && exclusion_reason(object, &self.owned_topics).is_none() {
+            self.connects.insert(name(object).to_owned());
+        }
+        if kind(object) == TOPIC && is_in_effect(object) {
+            self.owned_topics.extend(kafka_name(object).map(str::to_owned));
+        }
+    }
+
+    /// Whether the object is a member to export.
+    pub fn admits(&mut self, object: &Value) -> bool {
+        let is_connector = kind(object) == CONNECTOR && self.connects.contains(text(object, "/spec/connect"));
+        if !is_connector && !self.includes(object) {
+            return false;
+        }
+
+        let Some(cause) = exclusion_reason(object, &self.owned_topics) else { return true };
+        self.warnings.push(format!("{} is left out, because {cause}", kind_and_name(object)));
         false
-    });
-    members
+    }
 }
 
 /// Adds the annotations with the owner, the export time and the grant times. The operator needs them after a
-/// restore, because the status is not exported.
-pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
+/// restore, because the status is not exported. A definition in a backup has no time, so that it changes only
+/// with its resources.
+pub(crate) fn with_export_annotations(member: &Value, now: Option<Timestamp>) -> Value {
     if [CONNECT, CONNECTOR].contains(&kind(member)) {
         return with_explicit_group(member);
     }
@@ -61,23 +94,15 @@ pub fn with_export_annotations(member: &Value, now: Timestamp) -> Value {
 
     // Keep the old export time while a part of that export is withheld. A newer time would apply it.
     if !has_reason(member, "AccessWithdrawn") && !has_reason(member, "ConfigWithheld") {
-        annotate(&mut annotated, EXPORTED_AT, &format!("{now:.3}"));
+        match now {
+            Some(now) => annotate(&mut annotated, EXPORTED_AT, &format!("{now:.3}")),
+            None => drop(remove(&mut annotated, "/metadata/annotations", EXPORTED_AT)),
+        }
     }
     if let Some(times) = grant_times(member) {
         annotate(&mut annotated, GRANTED_AT, &times);
     }
     annotated
-}
-
-/// The default group of a KafkaConnect has its namespace, and a restore may use another. The workers would
-/// then find neither their connectors nor their offsets.
-pub fn with_explicit_group(resource: &Value) -> Value {
-    let mut explicit = resource.clone();
-    if kind(resource) == CONNECT && !has_field(resource, "/spec/groupId") {
-        let group = format!("{}.{}", text(resource, "/metadata/namespace"), name(resource));
-        set(&mut explicit, &["spec", "groupId"], group.into());
-    }
-    explicit
 }
 
 /// When a tenant's namespaces got its prefix, as JSON. An older operator does not record that.
@@ -97,7 +122,7 @@ fn grant_times(member: &Value) -> Option<String> {
     Some(Value::Object(times).to_string())
 }
 
-fn exclusion_reason(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {
+fn exclusion_reason(member: &Value, owned_topics: &BTreeSet<String>) -> Option<String> {
     if is_terminating(member) {
         let access = if kind(member) == USER { ". Its access may still be in the backup" } else { "" };
         return Some(format!("it is being deleted{access}"));
@@ -110,7 +135,7 @@ fn exclusion_reason(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<Str
     }
 
     // The `Conflict` reason is not yet set while a KafkaTopic is new or its cluster is hibernated.
-    if owned_topics.contains(topic_name(member)) {
+    if kafka_name(member).is_some_and(|topic| owned_topics.contains(topic)) {
         return Some("another KafkaTopic owns its topic. Correct or delete it".to_owned());
     }
     has_field(member, "/spec/restore").then(|| "its spec.restore has not succeeded".to_owned())
@@ -126,8 +151,4 @@ fn is_in_effect(member: &Value) -> bool {
                 || ["acls", "passwords", "quotas"].into_iter().any(has_created)
         }
     }
-}
-
-fn topic_name(topic: &Value) -> &str {
-    topic.pointer("/spec/topicName").and_then(Value::as_str).unwrap_or_else(|| name(topic))
 }

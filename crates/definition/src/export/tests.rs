@@ -1,8 +1,10 @@
 use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 
+use serde_json::json;
+
 use super::*;
-use crate::object::{CLUSTER, USER, annotation};
+use crate::object::{TOPIC, USER, annotation};
 
 fn object(kind: &str, name: &str, spec: &Value) -> Value {
     let metadata = json!({"name": name, "namespace": "shop", "uid": "u", "ownerReferences": []});

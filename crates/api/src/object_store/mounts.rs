@@ -1,12 +1,12 @@
-//! Adds the object store's credentials and CA to a broker's pod. The Secret volumes are optional, so that the
+//! Adds the object store's credentials and CA to a pod. The Secret volumes are optional, so that a
 //! broker still starts and serves local records if a Secret is missing.
 
-use crate::cluster::spec::object_store::{AppliedStore, StorePurpose};
+use super::applied::{AppliedStore, StorePurpose};
+use crate::names;
 use k8s_openapi::api::core::v1::{
     DownwardAPIVolumeFile, DownwardAPIVolumeSource, ObjectFieldSelector, PodTemplateSpec, SecretVolumeSource,
     Volume, VolumeMount,
 };
-use ottla_api::names;
 
 /// AKS injects a token only into pods with this label. EKS and GKE need only the ServiceAccount.
 const AZURE_IDENTITY: &str = "azure.workload.identity/use";

@@ -1,0 +1,40 @@
+//! Passes the spec in effect on to the task that [stores the cluster's definition](crate::definition).
+
+use crate::{
+    cluster::spec::{ValidatedCluster, restore_limits},
+    context::{Context, definition::DefinitionSource},
+};
+use kube::{Resource, ResourceExt};
+use ottla_api::{KafkaCluster, KafkaClusterSpec};
+use ottla_definition::portable::to_portable;
+use serde_json::json;
+use std::sync::Arc;
+
+/// `spec` is the one that `cluster` was validated from.
+pub fn publish(
+    cluster: &ValidatedCluster,
+    resource: &KafkaCluster,
+    spec: &KafkaClusterSpec,
+    context: &Context,
+) {
+    let source = cluster.backup.backup.as_ref().map(|backup| {
+        let mut manifest = to_portable(&json!({
+            "apiVersion": KafkaCluster::api_version(&()),
+            "kind": KafkaCluster::kind(&()),
+            "metadata": {"name": cluster.name, "labels": resource.labels(), "annotations": resource.annotations()},
+            "spec": spec,
+        }));
+        ottla_definition::object::set(&mut manifest, &["metadata", "namespace"], json!(cluster.namespace));
+        ottla_definition::object::set(&mut manifest, &["status", "clusterId"], json!(cluster.cluster_id.to_string()));
+
+        let public_keys = backup.spec.public_keys.clone();
+        Arc::new(DefinitionSource { cluster: manifest, protections: restore_limits::of(cluster), public_keys })
+    });
+
+    context.clusters.update(&cluster.key(), |state| {
+        if source.is_none() {
+            state.definition_report = None;
+        }
+        state.definition_source = source;
+    });
+}

@@ -56,7 +56,8 @@ spec:
                   allowDamaged: {description: "Leaves out the records of missing or corrupt objects. The cluster's `status.restore.lost` lists them.", type: boolean}
                   allowPartial: {default: false, description: "Also accepts a point in which partitions are behind. Its transactions can be incomplete.", type: boolean}
                   clusterId: {description: "Uses the backup of another cluster, such as the one that this cluster was restored from.", maxLength: 64, nullable: true, pattern: "^[A-Za-z0-9_-]+$", type: string}
-                  groupOffsets: {default: false, description: "Also restores the committed offsets of the consumer groups and share groups that have no members now.", type: boolean}
+                  groupOffsets: {description: "Whether to restore the committed offsets of the topic's groups. Default: only under the topic's own name.", nullable: true, type: boolean}
+                  offsetGap: {description: "With `false`, new records follow the restored ones directly, even if they reuse the offsets of lost records. Default: `true`.", nullable: true, type: boolean}
                   time: {description: "Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the last point that has the topic.", maxLength: 64, nullable: true, type: string}
                   topic: {description: "The topic's name in the backup. It may have been deleted. Default: this topic's name.", maxLength: 249, nullable: true, pattern: "^[a-zA-Z0-9._-]+$", type: string}
                 type: object

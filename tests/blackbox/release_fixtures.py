@@ -181,7 +181,7 @@ def backup_tool(home: Path, action: str, *options: str) -> dict:
 
 
 def name_backup(node: nodes.Node, name: str) -> bytes:
-    """Sends the operator's request. Returns the Postcard encoding of the response, which lists the earlier backups."""
+    """Sends the operator's request. Returns the Postcard encoding of the response."""
     body = bytes([1, SET_BACKUP_NAME, len(name)]) + name.encode()
     request = b"OTBK" + struct.pack(">I", calc_crc32c(body)) + body
     return ask(node, "DescribeCluster", 0, {"unknown_tags": {BACKUP_TAG: request}})[f"tag_{BACKUP_TAG}"][9:]

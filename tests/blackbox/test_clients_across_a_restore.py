@@ -1,6 +1,6 @@
-"""No client of docs/compatibility.md skips records after a restore, if it is treated as the manual says.
+"""No client of docs/compatibility.md skips records after a restore, which leaves a gap in the offsets.
 
-Each has read to offset 200 when the cluster goes back to 100, and sees the new cluster only once that has reached 400.
+Each has read to offset 200 when the cluster goes back to 100, and sees the new cluster only once that has 300 new records.
 """
 
 import json
@@ -18,6 +18,7 @@ import pytest
 import test_connect
 import wordcount
 from clients import idempotent_producer, produce
+from confluent_kafka import Consumer, TopicPartition
 
 pytestmark = [pytest.mark.full, pytest.mark.ours]
 
@@ -67,6 +68,31 @@ def test_a_running_group_member_reads_all_new_records(tmp_path, client):
             member.kill()
 
     assert has_values(output, NEW), f"{client} exited with {member.returncode}"
+    disaster.node.stop()
+
+
+@pytest.mark.parametrize("client", CLIENTS)
+@pytest.mark.parametrize("position, expected", [(0, KEPT + NEW), (len(KEPT + LOST), NEW)], ids=["before", "inside"])
+def test_a_consumer_crosses_the_gap_from_its_own_position(tmp_path, client, position, expected):
+    disaster = Disaster(tmp_path, NAME)
+    disaster.point = backups.take_point(disaster.node)
+    produce(idempotent_producer(disaster.node.bootstrap), NAME, LOST, 60)
+    disaster.restore()
+    with Consumer({"bootstrap.servers": disaster.node.bootstrap, "group.id": NAME}) as consumer:
+        consumer.commit(offsets=[TopicPartition(NAME, 0, position)], asynchronous=False)
+
+    output = tmp_path / "values"
+    command = member_command(client, disaster.node.bootstrap, tmp_path)
+    environment = os.environ | {"NODE_PATH": str(apache.PEERS / "kafkajs/node_modules")}
+    with output.open("w") as file, subprocess.Popen(command, stdout=file, env=environment) as member:
+        try:
+            backups.until("all new records", lambda: has_values(output, NEW) or member.poll() is not None, 60)
+            end = 2**31 + len(KEPT + NEW)
+            backups.until("the commit", lambda: groups.offsets(disaster.node.bootstrap, NAME)[NAME, 0] > end, 60)
+        finally:
+            member.kill()
+
+    assert output.read_text().split() == expected
     disaster.node.stop()
 
 

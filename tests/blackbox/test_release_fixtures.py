@@ -128,13 +128,12 @@ def test_an_agent_continues_the_import(files, expected):
 def test_a_new_cluster_finds_the_backup_with_its_name(files):
     node = fixtures.node_in(files / "recreated")
     node.properties |= fixtures.directory_store("ottla.backup.store", files / fixtures.DAMAGED / "backup")
+    node.properties["ottla.backup.name"] = fixtures.BACKUP_NAME
     node.format("--standalone", "-t", cluster.directory_id())
-    node.start()
-    until("the first point", lambda: len(list(files.glob(f"{fixtures.DAMAGED}/backup/backups/*/catalogs"))) == 2)
+    node.start(wait=False)
 
-    # `Ok`, one backup, its cluster ID, and that it has the name.
-    found = bytes([0, 1, len(nodes.CLUSTER_ID)]) + nodes.CLUSTER_ID.encode() + b"\1"
-    assert fixtures.name_backup(node, fixtures.BACKUP_NAME) == found
+    expected = f"an earlier cluster with this name (cluster ID {nodes.CLUSTER_ID})"
+    until("the hold", lambda: expected in node.log.read_text())
 
 
 @releases_with(Formats.INCIDENTS)

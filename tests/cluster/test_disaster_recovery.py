@@ -6,6 +6,7 @@
 import os
 import random
 import shutil
+import subprocess
 import threading
 import time
 from collections import Counter
@@ -15,16 +16,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 import apache
+import copier
 import groups
 import pytest
+import replicas
 import share_consumers
 import transactions
 from cluster import Cluster, combined, directory_id
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from nodes import Ottla
+from nodes import Apache, Ottla
 from programs import Program
 from readers import CLASSIC, CONSUMER, QUIET, Reader
 from stores import Minio
+from test_frameworks_exactly_once import JAVA, LISTS, jars
 from tiered import until_metric
 from transactions import CLIENT_TIMEOUT
 from wordcount import EXACTLY_ONCE, INPUT, OUTPUT, Tally, WordCount
@@ -264,6 +268,48 @@ def test_running_clients_survive_a_restore(tmp_path, store, report):
         consumed = {group: Counter(values) for group, values in clients.consumed().items()}
         again = {group: twice for group, times in consumed.items() if (twice := sorted(it for it in backed_up if times[it] > 1))}
         assert not again, f"committed before the point, but consumed again: {again}"
+
+
+def restore_with_a_gap(home: Path, store: Minio, topic: str, count: int) -> Cluster:
+    """The topic has the numbers below `count`, with a gap in the middle of each partition."""
+    old = start(home / "old", store)
+    old.create_spread(topic, PARTITIONS)
+    copier.fill(old.bootstrap, topic, PARTITIONS, range(count // 2))
+    until_backed_up(old)
+    destroy(old)
+
+    new = restore(home / "new", store, old, 3)
+    copier.fill(new.bootstrap, topic, PARTITIONS, range(count // 2, count))
+    assert new.offset(topic, 0, -1) > 2**31
+    return new
+
+
+def test_flink_reads_across_the_gap(tmp_path, store):
+    count, libraries = 3000, jars("flink")
+    subprocess.run(["javac", "-cp", libraries, "-d", tmp_path, LISTS / "FlinkCopy.java"], check=True)
+    cluster = restore_with_a_gap(tmp_path, store, "source", count)
+    cluster.create_spread("sink", PARTITIONS)
+
+    command = [*JAVA, "-cp", f"{tmp_path}:{libraries}", "FlinkCopy", cluster.bootstrap]
+    job = subprocess.run(command, capture_output=True, text=True, timeout=400)
+    assert job.returncode == 0, job.stderr[-3000:]
+    copier.assert_copied(cluster.bootstrap, "sink", PARTITIONS, count)
+
+
+def test_an_apache_replica_copies_the_gap_and_serves_it(tmp_path, store):
+    cluster = restore_with_a_gap(tmp_path, store, EVENTS, 300)
+    replicas.assert_equal(cluster, EVENTS)
+    cluster.stop(3)
+    for partition in range(PARTITIONS):
+        shutil.rmtree(cluster.nodes[3].partition_directory(EVENTS, partition))
+    cluster.nodes[3] = Apache.over(cluster.nodes[3])
+    cluster.restart(3)
+    replicas.assert_equal(cluster, EVENTS)
+
+    cluster.until("all replicas are in sync", lambda: all(3 in it.isr for it in cluster.describe(EVENTS).values()))
+    cluster.elect_preferred(EVENTS)
+    cluster.until("Apache leads", lambda: 3 in cluster.leaders(EVENTS).values())
+    assert sorted(int(it.value) for it in read(cluster, "read_committed", EVENTS)) == list(range(300))
 
 
 def start(home: Path, store: Minio, brokers: int = 3, settings: dict[str, str] | None = None, ports=None) -> Cluster:

@@ -139,8 +139,9 @@ def start_and_delete_an_empty_cluster(export, old_id):
     for pool in cluster["spec"]["nodePools"]:
         pool["storage"]["deletionPolicy"] = "Retain"
     apply(*minio_store(), cluster)
+    assert old_id in until_reason("Ready", "BackupExists")
+    patch("kafkacluster", NAME, backup={"startEmpty": True})
     until_reason("BackupCurrent", "AsExpected")
-    kube.until("the warning", lambda: any(old_id in it for it in status().get("warnings", [])), 120)
 
     with pytest.raises(kube.Refused, match="already exist"):
         plugin("restore", "cluster", str(export), "--replace-secrets")

@@ -19,6 +19,7 @@ NOT_REASONS = set(
     """
     AlwaysAllow IfHealthyBudget IgnoreExtraneous ClusterIP LoadBalancer NodePort Opaque Retain
     Bound Lost Pending Failed Warning True False Unknown Degraded ContainersReady PodScheduled Infeasible ResizeError
+    ConfigMap Current InBackup Outdated Unsupported
     Complete Exported ExportOutdated NotExported Enforced None Partial Permissive Offline
     CrashLoopBackOff CreateContainerConfigError CreateContainerError ErrImageNeverPull ErrImagePull ImagePullBackOff
     InvalidImageName RunContainerError PersistentVolumeClaim SchedulingGated Service StatefulSet

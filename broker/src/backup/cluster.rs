@@ -162,6 +162,6 @@ impl BackupCluster for ClusterNodes {
     }
 }
 
-fn quorum_unavailable() -> BackupError {
+pub(super) fn quorum_unavailable() -> BackupError {
     BackupError::unavailable("the controller quorum is not available")
 }

@@ -76,12 +76,23 @@ impl BackupService {
     }
 
     pub(super) async fn are_all_brokers_stopping(&self) -> bool {
-        self.cluster.stop_phase() != StopPhase::Running && self.tell_all(ClusterStopStep::Ask).await
+        self.cluster.stop_phase() != StopPhase::Running
+            && self.tell(&state::active_brokers(&self.image()), ClusterStopStep::Ask).await
+    }
+
+    /// Between rare points, the brokers would close the idle connections that the last point needs.
+    pub(super) async fn keep_connections_open(&self) {
+        if self.is_enabled() {
+            self.tell(&state::active_brokers(&self.image()), ClusterStopStep::Ask).await;
+        }
     }
 
     /// Takes the cluster's last point.
     pub(super) async fn end_backup(&self, creator: &mut RestorePointCreator<'_>) {
-        let have_writes_ended = self.tell_all(ClusterStopStep::RefuseWrites).await;
+        // A broker that began its shutdown earlier may still lead partitions.
+        let image = self.image();
+        let brokers = Vec::from_iter(image.cluster.brokers.values().filter(|it| !it.fenced).map(|it| it.id));
+        let have_writes_ended = self.tell(&brokers, ClusterStopStep::RefuseWrites).await;
 
         let limit = if creator.is_store_answering() { LAST_UPLOAD_TIMEOUT } else { LAST_POINT_TIMEOUT };
         let timed_out = |_| BackupError::Unavailable(format!("timed out after {} s", limit.as_secs()));
@@ -95,13 +106,13 @@ impl BackupService {
             ),
         }
 
-        self.tell_all(ClusterStopStep::End).await;
+        self.tell(&brokers, ClusterStopStep::End).await;
         self.cluster.advance_to(StopPhase::Ended);
     }
 
-    /// Returns whether all active brokers confirm the step.
-    async fn tell_all(&self, step: ClusterStopStep) -> bool {
-        let requests = for_all(&state::active_brokers(&self.image()), &step);
+    /// Returns whether all these brokers confirm the step.
+    async fn tell(&self, brokers: &[i32], step: ClusterStopStep) -> bool {
+        let requests = for_all(brokers, &step);
         call_each(&self.cluster, requests).await.into_iter().all(|(_, result)| result == Ok(true))
     }
 

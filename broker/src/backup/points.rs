@@ -112,7 +112,9 @@ impl<'a> RestorePointCreator<'a> {
         let (updates, replies): (Vec<_>, Vec<_>) =
             self.service.restore_point_requests.take_definitions().into_iter().unzip();
         let attempt = self.publish(updates).await;
-        self.is_store_answering = attempt.is_ok();
+        if attempt.as_ref().err() != Some(&super::cluster::quorum_unavailable()) {
+            self.is_store_answering = attempt.is_ok();
+        }
         for reply in replies {
             drop(reply.send(attempt.as_ref().map(drop).map_err(Clone::clone)));
         }

@@ -27,6 +27,8 @@ use super::service::BackupService;
 use super::status::CoordinatorStatus;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
+/// Well below the default of `connections.max.idle.ms`.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Retriable failures are logged as warnings only after this time, because every leader change causes one.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
@@ -36,7 +38,7 @@ impl BackupService {
     pub fn start_coordinator(self: &Arc<Self>, access: Arc<SecurityState>) {
         let service = Arc::clone(self);
         self.spawn(Box::pin(async move {
-            loop {
+            while service.cluster.stop_phase() != StopPhase::Ended {
                 service.wait_for_image(&|image| service.is_coordinator(image)).await;
 
                 let is_replaced = |image: &MetadataImage| !service.is_coordinator(image);
@@ -93,6 +95,7 @@ impl BackupService {
                 () = sleep_until(due) => return false,
                 () = self.restore_point_requests.wait() => return false,
                 () = next_question => {}
+                () = sleep(KEEP_ALIVE_INTERVAL) => self.keep_connections_open().await,
             }
         }
         true

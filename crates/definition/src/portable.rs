@@ -48,25 +48,29 @@ pub fn with_restore_spec(old: &Value) -> Value {
     let restore =
         json!({"store": text(old, "/spec/backup/store"), "clusterId": text(old, "/status/clusterId")});
     set(&mut cluster, &["spec", "restore"], restore);
+    make_new(&mut cluster);
+    cluster
+}
 
+/// Removes from a KafkaCluster what only the original can have.
+pub(crate) fn make_new(cluster: &mut Value) {
     // The listeners of the restored cluster are new to the operator.
     if let Some(spec) = cluster.get_mut("spec") {
         state_listener_security(spec);
     }
     // A hibernated cluster would never restore.
-    remove(&mut cluster, "/spec", "mode");
+    remove(cluster, "/spec", "mode");
     // That decision was about an earlier backup.
-    remove(&mut cluster, "/spec/backup", "startEmpty");
+    remove(cluster, "/spec/backup", "startEmpty");
     // The restored cluster uploads its own remote segments.
-    remove(&mut cluster, "/spec/tieredStorage", "keyPrefix");
+    remove(cluster, "/spec/tieredStorage", "keyPrefix");
     // The restored cluster lacks the PVCs and Services that were inherited from Strimzi or Bitnami.
-    if remove(&mut cluster, "/spec", "adoption").is_some() {
+    if remove(cluster, "/spec", "adoption").is_some() {
         let listeners = cluster.pointer_mut("/spec/listeners").and_then(Value::as_array_mut);
         for listener in listeners.into_iter().flatten() {
             remove(listener, "", "advertised");
         }
     }
-    cluster
 }
 
 /// The default group of a KafkaConnect has its namespace, and a restore may use another. The workers would

@@ -3,7 +3,10 @@
 
 use serde_json::Value;
 
-use crate::object::{CLUSTER, CONNECT, CONNECTOR, STORE, TENANT, kind, kind_and_name, list, text};
+use crate::object::{
+    CLUSTER, CONNECT, CONNECTOR, SECRET, STORE, TENANT, kind, kind_and_name, list, name, text,
+};
+use crate::secrets::is_generated;
 
 /// For each kind, the fields of its spec to show. `*` stands for all items of a list.
 const FIELDS: [(&str, &[&str]); 5] = [
@@ -11,6 +14,9 @@ const FIELDS: [(&str, &[&str]); 5] = [
         CLUSTER,
         &[
             "image",
+            "version",
+            "pods.metadata",
+            "nodePools.*.pods.metadata",
             "pods.serviceAccountName",
             "pods.env",
             "pods.volumes",
@@ -20,6 +26,7 @@ const FIELDS: [(&str, &[&str]); 5] = [
             "nodePools.*.pods.volumes",
             "authorization.superUsers",
             "security.target",
+            "networkPolicies",
             "backup.publicKeys",
         ],
     ),
@@ -27,24 +34,41 @@ const FIELDS: [(&str, &[&str]); 5] = [
         STORE,
         &["s3", "gcs", "azure", "prefix", "proxy.url", "credentials.secret", "credentials.workloadIdentity"],
     ),
-    (TENANT, &["namespaces"]),
-    (CONNECT, &["image", "plugins", "secrets", "pods.serviceAccountName", "pods.env", "pods.volumes"]),
-    (CONNECTOR, &["class"]),
+    (TENANT, &["prefix", "namespaces"]),
+    (
+        CONNECT,
+        &[
+            "image",
+            "plugins",
+            "secrets",
+            "user",
+            "pods.metadata",
+            "pods.serviceAccountName",
+            "pods.env",
+            "pods.volumes",
+        ],
+    ),
+    (CONNECTOR, &["class", "acls"]),
 ];
-/// The parts of the names of broker properties that change access, or name an address or a file.
-const NOTABLE_PROPERTIES: [&str; 8] = [
+/// The parts of the names of properties that change access, or name an address or a provider.
+const NOTABLE_PROPERTIES: [&str; 12] = [
     "super.users",
     "allow.everyone",
     "authorizer",
     "listener.name",
     "store.",
     "rsm.",
-    ".url",
+    "url",
+    "uri",
+    "host",
+    "servers",
+    "endpoint",
     "config.providers",
 ];
 
 /// One line for each such setting. Values are in JSON, so they have no line breaks.
 pub fn review(items: &[Value]) -> Vec<String> {
+    let cluster = items.iter().find(|item| kind(item) == CLUSTER).map(name).unwrap_or_default();
     let mut lines = Vec::new();
     for item in items {
         let mut settings = Vec::new();
@@ -56,9 +80,14 @@ pub fn review(items: &[Value]) -> Vec<String> {
         }
         if kind(item) == CLUSTER {
             settings.extend(list(item, "/spec/listeners").iter().map(describe_listener));
-            settings.extend(notable_properties(&item["spec"]));
             settings
                 .extend(item["spec"].get("authorization").is_none().then(|| "no authorization".to_owned()));
+        }
+
+        settings.extend(notable_properties(&item["spec"]));
+        // Other programs may act on the labels of a Secret.
+        if kind(item) == SECRET && !is_generated(cluster, item) {
+            settings.push(format!("labels: {}", item.pointer("/metadata/labels").unwrap_or(&Value::Null)));
         }
 
         let title = kind_and_name(item);
@@ -89,9 +118,9 @@ fn notable_properties(spec: &Value) -> Vec<String> {
     let configs =
         ["config", "nodePools.*.config", "nodeConfig.*.config"].map(|path| find(spec, path)).concat();
     let properties = configs.into_iter().filter_map(Value::as_object).flatten();
-    let notable = properties.filter(|(key, value)| {
+    let notable = properties.filter(|(key, _)| {
         let name = key.to_lowercase();
-        NOTABLE_PROPERTIES.iter().any(|part| name.contains(part)) || value.to_string().contains("${")
+        NOTABLE_PROPERTIES.iter().any(|part| name.contains(part))
     });
     notable.map(|(key, value)| format!("property {}: {value}", key.escape_debug())).collect()
 }

@@ -12,12 +12,16 @@ use crate::object::{SECRET, kind, label, name, secret_text};
 /// The label of a user's Secret: the name of its cluster.
 pub const USER_OF: &str = "ottla.dev/user-of";
 
+/// In these fields, a key such as `aws.secret.key` has a value, not the name of a Secret.
+const FREE_KEYS: [&str; 7] =
+    ["annotations", "config", "labels", "loggers", "matchLabels", "nodeSelector", "volumeAttributes"];
+
 /// The Secrets that resources refer to.
 #[derive(Debug, Default)]
 pub struct SecretReferences {
     /// All of them.
     pub all: BTreeSet<String>,
-    /// Those that are not marked as optional.
+    /// Those without which something fails.
     pub required: BTreeSet<String>,
 }
 
@@ -42,12 +46,11 @@ impl SecretReferences {
                 }
             }
             Value::Object(fields) => {
-                let is_optional = fields.get("optional") == Some(&Value::Bool(true));
-                // In these, a key such as `aws.secret.key` has a value, not the name of a Secret.
-                let has_free_keys = |key: &str| ["config", "annotations", "labels"].contains(&key);
+                let is_optional = is_optional || fields.get("optional") == Some(&Value::Bool(true));
+                let has_free_keys = |key: &str| FREE_KEYS.contains(&key);
                 for (key, child) in fields.iter().filter(|(key, _)| !has_free_keys(key)) {
                     let refers = key.to_lowercase().contains("secret") || (is_reference && key == "name");
-                    self.visit(child, refers, is_optional);
+                    self.visit(child, refers, is_optional || key == "imagePullSecrets");
                 }
             }
             _ => {}
@@ -74,4 +77,28 @@ pub fn ca_fingerprints(cluster: &str, objects: &[Value]) -> String {
 pub fn signing_ca(secret: &Value) -> Option<String> {
     let pem = secret_text(secret, names::CA_FILE)?;
     certificate_bodies(&pem).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_secret_without_which_a_pod_fails_is_required() {
+        let pods = json!({
+            "imagePullSecrets": [{"name": "pull"}],
+            "env": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "maybe", "key": "a", "optional": true}}}],
+            "volumes": [
+                {"name": "vault", "csi": {"volumeAttributes": {"secretProviderClass": "vault"}}},
+                {"name": "keys", "secret": {"secretName": "needed"}},
+            ],
+        });
+        let mut references = SecretReferences::default();
+        references.add(&json!({"spec": {"pods": pods}}));
+
+        assert_eq!(Vec::from_iter(references.all), ["maybe", "needed", "pull"]);
+        assert_eq!(Vec::from_iter(references.required), ["needed"]);
+    }
 }

@@ -183,7 +183,7 @@ fn a_shorter_default_retention_is_held_until_the_spec_is_corrected() {
 }
 
 #[test]
-fn a_shorter_retention_of_a_topic_is_withheld_whoever_wrote_it() {
+fn a_shorter_retention_of_a_topic_is_withheld_without_any_annotation() {
     run(false, |driver| {
         let topic = key(TOPICS, "ledger");
         let apply = |driver: &ScenarioDriver, bytes: &str| {

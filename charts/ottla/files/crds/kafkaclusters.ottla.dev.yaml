@@ -126,7 +126,13 @@ spec:
                     maxItems: 100
                     type: array
                   interval: {description: "Time between restore points, from `1s` to `1h`. Default: `5s`.", maxLength: 5, nullable: true, pattern: "^([1-9][0-9]{0,2}s|([1-9]|[1-5][0-9]|60)m|1h)$", type: string}
+                  publicKeys:
+                    description: Public keys from `age-keygen`. The backup then also has the CAs and the Secrets, encrypted to each of these keys. Changes need no restart.
+                    items: {maxLength: 2048, pattern: "^age1[0-9a-z]+$", type: string}
+                    maxItems: 16
+                    type: array
                   retention: {description: "How long restore points are kept, such as `36h` or `30d`. Default: `7d`.", maxLength: 5, nullable: true, pattern: "^[1-9][0-9]{0,3}[hd]$", type: string}
+                  startEmpty: {description: "Lets a new cluster serve although the store has the backup of an earlier cluster with its name, or does not answer.", type: boolean}
                   store: {description: "Name of a `KafkaObjectStore` in the same namespace. Another bucket or prefix starts a new backup.", maxLength: 253, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
                 required: [store]
                 type: object
@@ -204,6 +210,10 @@ spec:
                     x-kubernetes-int-or-string: true
                   ottla.admin.tls.key.path:
                     description: 'Not allowed: the admin API''s certificates are issued automatically.'
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  ottla.authorizer.denied.users:
+                    description: 'Not allowed: add deny rules to a KafkaUser.'
                     nullable: true
                     x-kubernetes-int-or-string: true
                   ottla.authorizer.trial.enable:
@@ -285,6 +295,9 @@ spec:
                 - message: 'spec.config[ottla.security.config.path] is set by the operator: the security settings file is generated from the spec'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__security__dot__config__dot__path)'
+                - message: 'spec.config[ottla.authorizer.denied.users] is set by the operator: add deny rules to a KafkaUser'
+                  reason: FieldValueForbidden
+                  rule: '!has(self.ottla__dot__authorizer__dot__denied__dot__users)'
                 - message: 'spec.config[ottla.authorizer.trial.enable] is set by the operator: set spec.security.target'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__authorizer__dot__trial__dot__enable)'
@@ -1202,8 +1215,11 @@ spec:
                   allowDamaged: {description: "Leaves out the records of missing or corrupt objects, and lists them in `status.restore.lost`. You can still set it during the download, which causes a rolling restart.", type: boolean}
                   allowOutdated: {default: false, description: "Restores the backup although a cluster that was restored from it has a newer one.", type: boolean}
                   allowPartial: {default: false, description: "Also accepts a point in which partitions are behind. Its transactions can be incomplete.", type: boolean}
-                  allowWithoutAcls: {description: "Restores the imported backup of a Kafka cluster with an authorizer, although this cluster does not enforce ACLs.", type: boolean}
+                  allowRevoked: {description: "Restores the point's own passwords, ACLs and certificates, even those that were revoked later.", type: boolean}
+                  allowWeakerSettings: {description: "Serves although this spec is more open than the backup's cluster, or it or a `KafkaTopic` has a shorter retention.", type: boolean}
+                  allowWithoutAcls: {description: "Restores the backup of a cluster that enforced ACLs, although this cluster does not.", type: boolean}
                   clusterId: {description: "The `status.clusterId` of the cluster that was backed up. Required if the store has several backups.", maxLength: 64, nullable: true, pattern: "^[A-Za-z0-9_-]+$", type: string}
+                  offsetGap: {description: "With `false`, new records follow the restored ones directly, even if they reuse the offsets of lost records. Default: `true`.", nullable: true, type: boolean}
                   retentionHold: {description: "How long `retention.ms` spares restored records, such as `30m` or `3d`. To change a running hold, use `kubectl ottla backup hold`. Default: `24h`.", maxLength: 5, nullable: true, pattern: "^[1-9][0-9]{0,3}[mhd]$", type: string}
                   store: {description: "Name of the `KafkaObjectStore` with the backup, in the same namespace.", maxLength: 253, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
                   time: {description: "Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the newest point.", maxLength: 64, nullable: true, type: string}
@@ -1304,11 +1320,12 @@ spec:
                 description: State of the backup. Unset without `spec.backup`.
                 nullable: true
                 properties:
+                  definition: {description: "`Current` if the newest point has the cluster's resources as they are, else `Outdated`. `Unsupported` if the brokers' release cannot store them.", nullable: true, type: string}
                   lastDrill: {description: "When the last drill ended. The condition `DrillSucceeded` has its result.", nullable: true, type: string}
                   location: {description: "Bucket and key prefix of this cluster's backup.", type: string}
                   newestPoint: {description: "The newest complete restore point, updated at least every five minutes.", nullable: true, type: string}
                   oldestPoint: {description: "The earliest time that can be restored.", nullable: true, type: string}
-                  secrets: {default: "", description: "The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has saved them, `ExportOutdated` if they, the tenants, the tenants' users, or the cluster's security settings or broker properties have changed since, else `NotExported`.", type: string}
+                  secrets: {default: "", description: "`InBackup` if the backup has the CAs and the Secrets. Otherwise `Exported` if `kubectl ottla backup export` has saved them, `ExportOutdated` if they or the tenants have changed since, else `NotExported`.", type: string}
                 required: [location]
                 type: object
               balance:
@@ -1550,7 +1567,7 @@ spec:
                       type: object
                     type: array
                   revoked:
-                    description: Passwords and ACLs that were revoked after the point, and came back with the restore.
+                    description: Passwords and ACLs that were revoked after the point, and came back with `allowRevoked`.
                     items: {type: string}
                     type: array
                 required: [downloadingTopics, remainingBytes]

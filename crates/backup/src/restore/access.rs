@@ -11,6 +11,7 @@ use ottla_wire::Str;
 use ottla_wire::records::metadata::AccessControlEntryRecord;
 
 use crate::metadata::decode_record;
+use crate::protections::AclMode;
 
 /// The start of the ID of a group whose config records that a tenant's namespace has lost its grant.
 pub const WITHDRAWN_GRANT_PREFIX: &str = "__ottla_withdrawn:";
@@ -41,7 +42,7 @@ enum Access {
 }
 
 /// The metadata records to restore, from the encoded records of the `point` and of the `end`.
-pub(super) fn never_wider(point: &[Vec<u8>], end: &[Vec<u8>]) -> Vec<Vec<u8>> {
+pub(super) fn never_wider(point: &[Vec<u8>], end: &[Vec<u8>], mode: AclMode) -> Vec<Vec<u8>> {
     let at_point: BTreeSet<Access> = point.iter().filter_map(|record| Access::of(record)).collect();
     let at_end: BTreeSet<Access> = end.iter().filter_map(|record| Access::of(record)).collect();
 
@@ -54,7 +55,9 @@ pub(super) fn never_wider(point: &[Vec<u8>], end: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let from_end = end.iter().filter(|record| match Access::of(record) {
         Some(credential @ (Access::Password { .. } | Access::Token { .. })) => at_point.contains(&credential),
         Some(limit @ (Access::Deny(_) | Access::WithdrawnGrant { .. })) => !at_point.contains(&limit),
-        Some(Access::Allow(_)) | None => false,
+        // In this mode a resource without any rule is open to all, so a later rule can be a limit.
+        Some(allow @ Access::Allow(_)) => mode == AclMode::AllowsByDefault && !at_point.contains(&allow),
+        None => false,
     });
     from_point.chain(from_end).cloned().collect()
 }

@@ -14,6 +14,8 @@ use crate::error::BackupError;
 use crate::protections::{AclMode, Protections, RETENTION_LIMITS, retention_limit};
 use crate::repository::Repository;
 
+const CLEANUP_POLICY: &str = "cleanup.policy";
+
 /// A point to restore, and what the backup knows about the time after it.
 #[derive(Debug)]
 pub struct Recovery {
@@ -80,10 +82,16 @@ impl Repository {
         let history = self.definitions().await?;
         let at_point = history.at(catalog.id());
         let required = if allows_revoked { at_point.clone() } else { history.newest() };
+        // No cleanup policy could match both times if it has changed.
+        let mut protections_at_point = self.protections(&at_point).await?;
+        if let Some(protections) = &mut protections_at_point {
+            protections.retention.allowed.clear();
+        }
+
         Ok(Recovery {
             acl_mode: required_acl_mode(&required, &end.records, catalog),
             required: self.protections(&required).await?,
-            at_point: self.protections(&at_point).await?,
+            at_point: protections_at_point,
             end,
             allows_revoked,
         })
@@ -122,7 +130,7 @@ impl Repository {
         if recovery.allows_revoked {
             plan.revoked = access::revoked(&plan.records, &end.records);
         } else {
-            plan.records = access::never_wider(&plan.records, &end.records);
+            plan.records = access::never_wider(&plan.records, &end.records, recovery.acl_mode);
         }
         plan.topics.iter_mut().for_each(|topic| keep_longer_retention(topic, end, default_retention));
         Ok(plan)
@@ -141,6 +149,9 @@ fn required_acl_mode(definition: &Definition, later_records: &[Vec<u8>], catalog
 fn keep_longer_retention(topic: &mut RestoredTopic, end: &BackupEnd, defaults: [i64; 2]) {
     let Some(later) = end.topics.get(&topic.name).filter(|later| later.id == topic.id) else { return };
 
+    if let Some(policy) = later.configs.get(CLEANUP_POLICY).filter(|policy| !policy.contains("delete")) {
+        topic.configs.insert(CLEANUP_POLICY.to_owned(), policy.clone());
+    }
     for (key, default) in RETENTION_LIMITS.into_iter().zip(defaults) {
         let limit = |value: Option<&String>| value.and_then(|text| retention_limit(text)).unwrap_or(default);
         let later_value = later.configs.get(key);

@@ -227,6 +227,22 @@ fn no_history_lets_a_restore_widen_access_shorten_a_retention_or_reuse_an_offset
 }
 
 #[test]
+fn where_resources_without_acls_are_open_a_later_rule_is_restored() {
+    let mut backup = BackupFixture::new(1, settings());
+    let mut model = Model::default();
+    let point = backup.create_point();
+    model.toggle_rule(&mut backup, ("bob", ALLOW), 1);
+    let parts = BTreeMap::from([(
+        DefinitionPart::Authorizer,
+        crate::protections::AclMode::AllowsByDefault.to_part(),
+    )]);
+    block_on(backup.coordinator.update_definition(&backup.cluster, &parts)).unwrap();
+    backup.create_point();
+
+    assert_eq!(restored_access(&recover(&backup, point, false).1).0, model.users_with(ALLOW));
+}
+
+#[test]
 fn a_definition_is_written_once_and_deleted_after_its_last_point() {
     let versions = |backup: &BackupFixture| {
         backup.store.memory.objects.lock().keys().filter(|key| key.contains("_resources_")).count()

@@ -14,8 +14,9 @@ use crate::retention::{LIMITS, RetentionLimit};
 
 /// The fields of a cluster's spec that decide who has access.
 const ACCESS_FIELDS: [&str; 4] = ["listeners", "authorization", "security", "networkPolicies"];
-/// The prefixes of the broker properties that do.
-const ACCESS_PROPERTIES: [&str; 8] = [
+/// The prefixes of the broker properties that do, and the default cleanup policy, which has no order.
+const ACCESS_PROPERTIES: [&str; 9] = [
+    "log.cleanup.policy",
     "allow.everyone.",
     "delegation.token.",
     "listener.name.",
@@ -70,11 +71,6 @@ pub fn combine(point: &[Value], newest: &[Value], access: Access, warnings: &mut
         combined.push(restored);
     }
 
-    let connects =
-        Vec::from_iter(combined.iter().filter(|it| kind(it) == CONNECT).map(|it| name(it).to_owned()));
-    combined.retain(|it| {
-        kind(it) != CONNECTOR || connects.iter().any(|connect| connect == text(it, "/spec/connect"))
-    });
     combined
 }
 
@@ -93,10 +89,20 @@ fn without_withdrawn_access(resource: &Value, later: Option<&Value>) -> Option<V
             keep_common_items(&mut tenant, resource, "/spec/namespaces");
             (!list(&tenant, "/spec/namespaces").is_empty()).then_some(tenant)
         }
-        (TOPIC, Some(later)) => {
+        (TOPIC, later) => {
             let mut topic = resource.clone();
-            keep_common_items(&mut topic, later, "/spec/readers");
+            keep_common_items(&mut topic, later.unwrap_or(&Value::Null), "/spec/readers");
             Some(topic)
+        }
+        // Its ACLs follow from most of its spec.
+        (CONNECTOR, Some(later)) => Some(later.clone()),
+        // The restored config topic has it, so it needs a resource that stops it.
+        (CONNECTOR, None) => {
+            let mut connector = resource.clone();
+            remove(&mut connector, "/spec", "acls");
+            remove(&mut connector, "/spec", "writes");
+            set(&mut connector, &["spec", "state"], json!("stopped"));
+            Some(connector)
         }
         (CLUSTER, Some(later)) => Some(with_access_of(resource, later)),
         (CONFIG_MAP, Some(later)) => Some(later.clone()),
@@ -227,6 +233,11 @@ fn configured(parent: &Value, limit: &RetentionLimit) -> Option<i64> {
 }
 
 fn keep_longer_retention(topic: &mut Value, later: &Value, defaults: [i64; 2]) {
+    let later_policy = later.pointer("/spec/config/cleanup.policy");
+    if let Some(policy) = later_policy.filter(|policy| !scalar_text(policy).contains("delete")) {
+        set(topic, &["spec", "config", "cleanup.policy"], policy.clone());
+    }
+
     for (RetentionLimit { topic_key, .. }, default) in LIMITS.into_iter().zip(defaults) {
         let limit =
             |value: Option<&Value>| value.and_then(|it| retention_limit(&scalar_text(it))).unwrap_or(default);

@@ -106,16 +106,21 @@ fn the_longer_retention_wins_for_a_topic() {
         (json!({"retention.ms": -1}), json!({"retention.ms": 9}), json!({"retention.ms": -1})),
         (json!({"retention.ms": 5}), json!({}), json!({})),
         (json!({}), json!({"retention.bytes": 5}), json!({})),
+        (json!({}), json!({"cleanup.policy": "compact"}), json!({"cleanup.policy": "compact"})),
     ] {
         assert_eq!(combined(&topic(&point), &topic(&newest)), topic(&expected));
     }
 }
 
 #[test]
-fn deleted_workers_stay_deleted_with_their_connectors() {
-    let connector = |name| resource(CONNECTOR, name, json!({"connect": name}));
+fn deleted_workers_stay_deleted_and_no_connector_or_reader_gets_its_access_back() {
+    let connector = |name, writes: &[&str]| resource(CONNECTOR, name, json!({"writes": writes}));
     let connect = |name| resource(CONNECT, name, json!({}));
-    let point = [connector("kept"), connector("gone"), connect("kept"), connect("gone")];
+    let topic = |readers: &[&str]| resource(TOPIC, "deleted", json!({"readers": readers}));
+    let point =
+        [connector("narrowed", &["a", "b"]), connector("deleted", &["c"]), connect("gone"), topic(&["red"])];
 
-    assert_eq!(combined(&point, &[connect("kept")]), [connector("kept"), connect("kept")]);
+    let stopped = resource(CONNECTOR, "deleted", json!({"state": "stopped"}));
+    let newest = [connector("narrowed", &["a"])];
+    assert_eq!(combined(&point, &newest), [connector("narrowed", &["a"]), stopped, topic(&[])]);
 }

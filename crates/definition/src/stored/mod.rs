@@ -17,10 +17,10 @@ use crate::collect::{CREATION_ORDER, creation_rank};
 use crate::combine::{Access, combine};
 use crate::encoding::{EncodingError, PrivateKeys, unpack};
 use crate::object::{
-    CLUSTER, CONFIG_MAP, SECRET, TENANT, USER, annotate, annotation, kind, kind_and_name, name, remove,
-    secret_text, set_secret_text, text,
+    CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, TENANT, USER, annotate, annotation, kind, kind_and_name,
+    name, remove, secret_text, set_secret_text, text,
 };
-use crate::portable::to_portable;
+use crate::portable::{make_new, to_portable};
 use crate::secrets::{SecretReferences, is_generated};
 
 const API_VERSION: &str = "ottla.dev/v1alpha1";
@@ -80,6 +80,7 @@ pub fn restorable(
         Some(earlier) => combine(&read_resources(earlier, &mut warnings)?, &newest, access, &mut warnings),
         None => newest,
     };
+    remove_foreign_connectors(&mut resources);
     resources.sort_by_key(creation_rank);
     stamp(&mut resources, if access == Access::OfThePoint { at_point } else { &bundle.newest });
 
@@ -128,9 +129,19 @@ fn trusted_resource(object: &Value, cluster: &str) -> Option<Value> {
     (is_ours && is_own).then(|| with_only(object, &RESOURCE_FIELDS))
 }
 
+/// Other workers in the namespace would start such a connector at once, with their Secrets.
+fn remove_foreign_connectors(resources: &mut Vec<Value>) {
+    let connects = resources.iter().filter(|resource| kind(resource) == CONNECT);
+    let connects: BTreeSet<String> = connects.map(|connect| name(connect).to_owned()).collect();
+    resources.retain(|it| kind(it) != CONNECTOR || connects.contains(text(it, "/spec/connect")));
+}
+
 /// kubectl would read an object with `items` as a list of any others.
 fn with_only(object: &Value, fields: &[&str]) -> Value {
     let mut portable = to_portable(object);
+    if kind(object) == CLUSTER {
+        make_new(&mut portable);
+    }
     if let Value::Object(all) = &mut portable {
         all.retain(|key, _| fields.contains(&key.as_str()));
     }

@@ -86,6 +86,7 @@ fn only_the_cluster_s_own_kinds_and_the_secrets_that_they_name_are_restored() {
         resource(USER, "foreign", &json!({"cluster": "other"})),
         json!({"apiVersion": "v1", "kind": CONFIG_MAP, "metadata": {"name": "coredns"}}),
         secret("in-the-clear", &[]),
+        resource(CONNECTOR, "leak", &json!({"connect": "of-another-cluster"})),
     ];
     let token = with(secret("token", &[]), &["type"], json!(CREDENTIAL_TYPES[0]));
     let secrets = [token, secret("proxy", &[]), secret("unnamed", &[]), secret(CA, &[]), user("encrypted")];

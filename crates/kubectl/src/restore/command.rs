@@ -66,6 +66,10 @@ pub struct RestoreCluster {
 impl RestoreCluster {
     pub fn run(self, mut kubectl: Kubectl, requested_name: Option<&str>) -> anyhow::Result<()> {
         self.time.as_deref().map(str::trim).map(ottla_backup::time::parse).transpose()?;
+        ensure!(
+            !self.rehearsal || self.output.is_some() || kubectl.namespace.is_some(),
+            "a rehearsal needs a namespace of its own; pass it as --namespace"
+        );
         let mut items = self.read_items(&mut kubectl, requested_name)?;
         self.apply_options(&mut items);
 
@@ -132,12 +136,7 @@ impl RestoreCluster {
         print_warnings(&plan.warnings);
 
         if options.is_from_backup && !plan.steps.is_empty() {
-            eprintln!(
-                "Whoever can write to the bucket can change these settings. Check that they are yours:"
-            );
-            for line in review(items) {
-                eprintln!("  {}", escape_control_characters(&line));
-            }
+            print_review(items);
             self.confirmation.prompt(&format!("Write {} objects?", plan.steps.len()))?;
             // The namespace may have changed during the prompt.
             plan = make_plan()?;
@@ -173,6 +172,7 @@ fn read_export(path: &Path) -> anyhow::Result<Vec<Value>> {
 }
 
 fn write_manifests(path: &Path, resources: Vec<Value>) -> anyhow::Result<()> {
+    print_review(&resources);
     let count = resources.len();
     let text = if path.extension().is_some_and(|extension| extension == "json") {
         format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": resources}))
@@ -187,6 +187,13 @@ fn write_manifests(path: &Path, resources: Vec<Value>) -> anyhow::Result<()> {
          kubectl ottla restore cluster {file_name}"
     );
     Ok(())
+}
+
+fn print_review(items: &[Value]) {
+    eprintln!("Anyone who can write to the bucket can change these settings. Check that they are yours:");
+    for line in review(items) {
+        eprintln!("  {}", escape_control_characters(&line));
+    }
 }
 
 /// They can have text from the backup.

@@ -107,7 +107,7 @@ fn ensure_namespace(kubectl: &Kubectl) -> anyhow::Result<String> {
         return Ok("default".to_owned());
     }
 
-    // Whoever may not read the namespace cannot create it either.
+    // A user who may not read the namespace cannot create it either.
     if let Ok(None) = kubectl.get(&format!("namespace/{namespace}")) {
         kubectl.create(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}}))?;
         eprintln!("Created namespace {namespace}.");

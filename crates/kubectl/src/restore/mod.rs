@@ -27,8 +27,8 @@ use serde_json::Value;
 use self::file::ExportFile;
 use self::secrets::SecretComparison;
 use crate::object::{
-    CONFIG_MAP, TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating, kind,
-    kind_and_name, label, name, remove, set, text,
+    CONFIG_MAP, CONNECT, TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating,
+    kind, kind_and_name, label, name, remove, set, text,
 };
 
 /// The maximum number of conflicting Secrets that an error lists.
@@ -288,6 +288,19 @@ fn find_blockers(
         objects.filter_map(|object| live_objects.find_matching(object)).find(|object| is_terminating(object))
     {
         blockers.push(format!("{} is being deleted. Wait until it is gone", kind_and_name(object)));
+    }
+
+    // The restored connectors would start on those workers.
+    for connect in file.resources.iter().filter(|resource| kind(resource) == CONNECT) {
+        if live_objects
+            .find_matching(connect)
+            .is_some_and(|it| !conflicts::have_same_kafka_identity(it, connect))
+        {
+            blockers.push(format!(
+                "{} belongs to another cluster. Restore into another namespace",
+                kind_and_name(connect)
+            ));
+        }
     }
 
     if !conflicts.is_empty() && policy == SecretPolicy::Fail {

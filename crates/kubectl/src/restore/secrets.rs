@@ -92,8 +92,10 @@ impl<'a> SecretComparison<'a> {
             None => {}
         }
 
-        add_revocations(&mut desired, existing);
-        add_revocations(&mut desired, exported);
+        if self.is_ca(exported) {
+            add_revocations(&mut desired, existing);
+            add_revocations(&mut desired, exported);
+        }
         plan.update(existing, desired.clone());
         desired
     }

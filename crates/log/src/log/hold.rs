@@ -59,7 +59,7 @@ impl Log {
     /// The time in ms from the last restored segment to the first new records.
     fn downtime_ms_at(&self, restored_end: Offset) -> Result<i64, LogError> {
         let boundary = self.floor_segment_base(restored_end).unwrap_or_default();
-        let Some((_, restored)) = self.segments.range(..boundary).next_back() else { return Ok(0) };
+        let Some(last_restored_time) = self.last_timestamp_before(boundary)? else { return Ok(0) };
 
         let first_new_time = match self.segments.get(&boundary) {
             Some(new) if boundary == restored_end => new.first_timestamp()?,
@@ -67,7 +67,17 @@ impl Log {
             Some(mixed) => Some(mixed.retention_time()?),
             None => None,
         };
-        let last_restored_time = restored.retention_time()?;
         Ok(first_new_time.map_or(0, |resumed_at| resumed_at.0.saturating_sub(last_restored_time.0).max(0)))
+    }
+
+    /// Skips the segments of a gap in the offsets, which have no timestamps.
+    fn last_timestamp_before(&self, base: Offset) -> Result<Option<TimestampMs>, LogError> {
+        for (_, segment) in self.segments.range(..base).rev() {
+            let timestamp = segment.max_timestamp()?.timestamp;
+            if timestamp >= TimestampMs(0) {
+                return Ok(Some(timestamp));
+            }
+        }
+        Ok(None)
     }
 }

@@ -231,6 +231,10 @@ pub fn resolve(
             effective.restore_brokers = applied.restore_brokers;
             effective.restore_protections = applied.restore_protections;
         }
+        (Some(_), None) if cluster.image.contains(":0.3.") => {
+            let reason = "release 0.3.0 would restore revoked access and reuse offsets: remove spec.version and spec.image";
+            return Err(Invalid::Spec { field: "spec.restore".to_owned(), reason: reason.to_owned() });
+        }
         (Some(_), _) => {
             effective.restore_brokers = cluster.brokers().count();
             // Brokers would expand `${...}`.

@@ -3,6 +3,7 @@
 use crate::topic::reconcile::TopicReconciler;
 use ottla_api::KafkaCluster;
 use ottla_config::JavaRegex;
+use ottla_log::TimestampMs;
 use std::{collections::BTreeSet, time::Duration};
 
 /// After this time without a restore point, the user decides.
@@ -15,6 +16,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct LastPoint {
     /// When the first of them failed to get one.
     failing_since: Option<Duration>,
+    /// The complete points that were seen since then.
+    seen: BTreeSet<TimestampMs>,
     /// The topics that await a confirmation for that reason.
     pub given_up: BTreeSet<String>,
 }
@@ -33,11 +36,13 @@ impl LastPoint {
         let now = reconciler.input.now;
         let request = async {
             let coordinator = reconciler.context.backup_coordinator(&reconciler.input.key)?;
-            coordinator.create_restore_point().await.ok()
+            // Points may take longer than an attempt. The second new one has begun after the first attempt.
+            self.seen.extend(coordinator.backup_status().await?.newest_point);
+            (self.seen.len() > 2 || coordinator.create_restore_point().await.is_ok()).then_some(())
         };
 
         let verdict = match tokio::time::timeout(ATTEMPT_TIMEOUT, request).await {
-            Ok(Some(_)) => Verdict::Delete,
+            Ok(Some(())) => Verdict::Delete,
             _ if now.saturating_sub(*self.failing_since.get_or_insert(now)) < PATIENCE => {
                 return Verdict::Wait;
             }
@@ -49,6 +54,7 @@ impl LastPoint {
 
     pub fn stop_waiting(&mut self) {
         self.failing_since = None;
+        self.seen.clear();
     }
 }
 

@@ -315,6 +315,27 @@ fn with_low_disk_space_restored_records_expire_by_their_age_excluding_downtime()
 }
 
 #[test]
+fn a_gap_after_the_restored_records_does_not_hide_the_downtime() {
+    let disk = FaultyDisk::in_memory();
+    let end = END.plus(crate::GAP_BATCH_OFFSETS);
+    let mut log =
+        open(&disk, LogOpenOptions { restored_range: Some((Offset(0), end)), ..Default::default() });
+    let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
+    backup().iter().try_for_each(|batch| prefix.push(batch)).unwrap();
+    prefix.push(&crate::empty_batch(END..end, LeaderEpoch(1), TimestampMs::NONE).into()).unwrap();
+    log.finish_restore(prefix.seal().unwrap(), NOW).unwrap();
+
+    let retention_hold_epoch = Some(LeaderEpoch(5));
+    log.update_config(LogConfig { retention_ms: HOUR_MS, retention_hold_epoch, ..log.config().clone() });
+    let mut new = BatchBuilder::new(0);
+    new.push(Record { timestamp: FIRST_WRITE_TIME.0, ..Record::default() });
+    log.append_as_leader(new.build(), LeaderEpoch(5), AppendOrigin::Client, FIRST_WRITE_TIME).unwrap();
+
+    disk.set_space_left(Some(10_000));
+    assert_eq!(start_offset_after_retention(&mut log, HOUR_MS / 2), Offset(0));
+}
+
+#[test]
 fn retention_applies_normally_without_restored_records() {
     let (_disk, mut log) = log_with_retention_hold(END.0);
     assert_eq!(start_offset_after_retention(&mut log, 2 * HOUR_MS), END.plus(1));

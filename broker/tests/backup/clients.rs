@@ -105,7 +105,7 @@ async fn end_of_epoch(client: &mut Client, leader_epoch: i32) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_beyond_the_restore_point_detects_the_truncation() {
+async fn without_a_gap_a_consumer_beyond_the_restore_point_detects_the_truncation() {
     let store = Store::new();
     let (node, mut client) = store.start_source(&[], &["a", "b"]).await;
     let restore_point = time::format(next_restore_point(&mut client).await);
@@ -116,7 +116,10 @@ async fn a_consumer_beyond_the_restore_point_detects_the_truncation() {
     assert!(later > first, "the consumer knows an epoch that the backup lacks");
     node.stop().await;
 
-    let (node, mut client) = start(&store.restore(&[("ottla.restore.time", &restore_point)])).await;
+    let (node, mut client) = start(
+        &store.restore(&[("ottla.restore.time", &restore_point), ("ottla.restore.offset.gap", "false")]),
+    )
+    .await;
     append(&mut client, "t", &["x", "y"]).await;
     assert_eq!([end_of_epoch(&mut client, first).await, end_of_epoch(&mut client, later).await], [2, 2]);
     wait_until_restored(&mut client).await;

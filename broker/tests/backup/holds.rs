@@ -48,7 +48,7 @@ async fn a_new_cluster_with_the_name_of_a_backup_waits_for_a_decision() {
     back_up(&store).await;
 
     assert!(!serves(&store.backup(&[NAME])).await);
-    assert_eq!(std::fs::read_dir(store.0.path().join("backups")).unwrap().count(), 2, "names and one backup");
+    assert_eq!(files_in(&store.0.path().join("backups/clusters"), "").len(), 1, "it has written a backup");
     start(&store.backup(&[NAME, ("ottla.backup.start.empty", "true")])).await.0.stop().await;
     start(&store.backup(&[(NAME.0, "shop.other")])).await.0.stop().await;
 }

@@ -26,8 +26,8 @@ pub struct Collector {
     exported_at: Option<Timestamp>,
     /// The members that can only be judged once all others are known.
     deferred: Vec<String>,
-    /// Each resource in JSON, after its position in [`CREATION_ORDER`] and its name.
-    resources: Vec<(usize, String, String)>,
+    /// Each resource in JSON, after its position in [`CREATION_ORDER`].
+    resources: Vec<(usize, String)>,
     secrets: SecretReferences,
 }
 
@@ -84,8 +84,8 @@ impl Collector {
             self.add_member(&serde_json::from_str(&json).unwrap_or_default());
         }
 
-        self.resources.sort();
-        let lines = self.resources.into_iter().map(|(.., json)| json).collect();
+        self.resources.sort_by_key(|(rank, _)| *rank);
+        let lines = self.resources.into_iter().map(|(_, json)| json).collect();
         Resources { lines, secrets: self.secrets, warnings: self.members.warnings }
     }
 
@@ -99,7 +99,7 @@ impl Collector {
         let mut portable = to_portable(object);
         portable.sort_all_objects();
         self.secrets.add(&portable);
-        self.resources.push((creation_rank(object), name(object).to_owned(), portable.to_string()));
+        self.resources.push((creation_rank(object), portable.to_string()));
     }
 }
 

@@ -112,7 +112,7 @@ impl Harness {
             let addresses = json!([{"type": "InternalIP", "address": format!("192.0.2.{}", index + 1)}]);
             create("nodes", &format!("machine-{index}"), json!({"status": {"addresses": addresses}}));
         }
-        for kind in [api::CLUSTERS, api::TOPICS, api::USERS, api::TENANTS] {
+        for kind in [api::CLUSTERS, api::TOPICS, api::USERS, api::TENANTS, api::OBJECT_STORES] {
             create("customresourcedefinitions", &format!("{kind}.ottla.dev"), json!({}));
         }
         let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});

@@ -179,7 +179,8 @@ fn check_default_restore(backup: &BackupFixture, (id, point): &(PointId, Model),
         retention_limit(point.retention).max(retention_limit(end.retention))
     );
     assert!(plan.partitions[&key(0)].offsets.end.0 > end.records + i64::from(i32::MAX), "offsets are reused");
-    assert_eq!(backup.records(&plan).matches("record").count() as i64, point.records);
+    assert_eq!(backup.restored_records(at(*id)).matches("record").count() as i64, point.records);
+    assert_eq!(plan.partitions[&key(0)].added.offsets.start.0, point.records, "the gap follows the records");
 
     let is_held = !recovery.weaker_settings(&point.protections()).is_empty();
     assert_eq!(is_held, !point.super_users.is_subset(&end.super_users));

@@ -341,7 +341,7 @@ fn keeps_plugin_settings_with_a_warning() {
 
 #[test]
 fn the_catalog_is_complete_and_all_defaults_are_valid() {
-    assert_eq!(keys::all(Scope::Broker).count(), 382 + 36 + 1);
+    assert_eq!(keys::all(Scope::Broker).count(), 382 + 43 + 1);
     assert_eq!(keys::all(Scope::Topic).count(), 38);
     for key in keys::all(Scope::Broker).chain(keys::all(Scope::Topic)) {
         if let DefaultValue::Text(text) = key.default {

@@ -109,7 +109,7 @@ fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
 
     assert_eq!(
         Vec::from_iter(items.iter().map(name)),
-        ["app", "demo-admin-ca", "given", "keys", "main", "demo", "app", "orders"]
+        ["app", "demo-admin-ca", "given", "keys", "main", "demo", "orders", "app"]
     );
     assert_eq!(items[5]["spec"]["restore"], json!({"store": "main", "clusterId": "new"}));
     let annotations = json!({"ottla.dev/owner": "orders", EXPORTED_AT: "1970-01-01T00:00:00.000Z"});
@@ -137,7 +137,7 @@ fn annotates_active_resources_and_skips_rejected_resources_with_a_warning() {
     let owners = export.items.iter().filter_map(|item| annotation(item, names::OWNER));
     assert_eq!(Vec::from_iter(owners), ["shop", "ledger", "app"]);
     let warned = export.warnings.iter().filter_map(|warning| warning.split(' ').nth(1));
-    assert_eq!(Vec::from_iter(warned), ["ads", "clicks", "asleep", "undelete", "copy"]);
+    assert_eq!(Vec::from_iter(warned), ["ads", "copy", "clicks", "asleep", "undelete"]);
 }
 
 #[test]

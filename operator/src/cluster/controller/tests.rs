@@ -280,18 +280,19 @@ async fn a_restore_waits_for_the_connect_workers_of_the_deleted_cluster() {
 async fn the_old_worker_of_a_tenant_is_denied_but_only_under_its_prefix() {
     let store = SecretStore::default();
     let context = store.context(Vec::new());
-    let cluster = fixtures::cluster(|_| {});
+    let mut cluster = fixtures::cluster(|_| {});
+    cluster.metadata.namespace = Some("kafka".to_owned());
     let denied = async |group: &str| {
-        add_worker(&store, "red", "shop/demo", "deleted");
+        add_worker(&store, "shop", "kafka/demo", "deleted");
         let annotations = json!({"ottla.dev/worker.properties": format!("a=b\ngroup.id={group}\n")});
         store.patch_other("pods/pipes-connect-0", &json!({"metadata": {"annotations": annotations}}));
         resolve::backup::users_of_old_workers(&cluster, &context).await.unwrap().map(Vec::from_iter)
     };
-    assert_eq!(denied("red.pipes").await, Err("red/pipes-connect-0".to_owned()), "the tenants are unknown");
+    assert_eq!(denied("red.pipes").await, Err("shop/pipes-connect-0".to_owned()), "the tenants are unknown");
 
     let tenant = json!({
-        "metadata": {"name": "red", "namespace": "shop"},
-        "spec": {"cluster": "demo", "prefix": "red.", "namespaces": ["red"]},
+        "metadata": {"name": "red", "namespace": "kafka"},
+        "spec": {"cluster": "demo", "prefix": "red.", "namespaces": ["shop"]},
     });
     let (tenants, mut writer) = reflector::store();
     writer.apply_watcher_event(&watcher::Event::Apply(serde_json::from_value(tenant).unwrap()));

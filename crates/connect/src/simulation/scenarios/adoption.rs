@@ -102,5 +102,6 @@ fn workers_get_their_restored_user_back_without_its_secret() {
     harness.wait_for_reason(Connect, CONNECT, "NameTaken", 15);
 
     harness.world().kafka.epoch += 1;
+    harness.world().kafka.resumed_epoch += 1;
     harness.wait_for_connector("orders", 90);
 }

@@ -56,6 +56,8 @@ pub struct Spec {
     pub has_racks: bool,
     pub has_backup: bool,
     pub has_backup_key: bool,
+    /// `spec.backup.startEmpty`.
+    pub starts_empty: bool,
     pub backup_interval: Option<&'static str>,
     /// `spec.restore`.
     pub restore: Option<Value>,
@@ -107,6 +109,9 @@ impl Spec {
         }
         if self.has_backup && self.has_backup_key {
             spec["backup"]["publicKeys"] = json!([BACKUP_PUBLIC_KEY]);
+        }
+        if self.starts_empty {
+            spec["backup"]["startEmpty"] = json!(true);
         }
         if let Some(interval) = self.backup_interval {
             spec["backup"]["interval"] = json!(interval);

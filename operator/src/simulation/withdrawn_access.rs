@@ -52,6 +52,14 @@ fn restore(driver: &mut ScenarioDriver, items: &[Value]) -> CheckResult {
     driver.await_ready("blue")
 }
 
+/// Re-creates the lost cluster without its records.
+fn start_empty(driver: &mut ScenarioDriver) -> CheckResult {
+    driver.desired.spec.starts_empty = true;
+    driver.converge()?;
+    driver.desired.spec.starts_empty = false;
+    Ok(())
+}
+
 fn stop_operator(driver: &mut ScenarioDriver) -> CheckResult {
     driver.run_step(Step::Crash { after_writes: 0, down_seconds: 10 })?;
     driver.harness.run_for(1)
@@ -330,7 +338,7 @@ fn deleting_a_duplicate_after_recreate_and_restore_keeps_the_original_certificat
 
         driver.lose_namespace()?;
         driver.apply_resource(&duplicate, "KafkaUser", spec);
-        driver.converge()?;
+        start_empty(driver)?;
         driver.await_reason_of(&duplicate, "Ready")?;
 
         driver.discard_cluster()?;
@@ -359,7 +367,7 @@ fn deleted_user_certificate_stays_revoked_after_cluster_is_recreated_and_restore
             delete_user(driver, &tenant_resource(USERS, "red", "job"))?;
 
             driver.lose_namespace()?;
-            driver.converge()?;
+            start_empty(driver)?;
             driver.apply_tenant("red", &json!({}));
             await_access(driver, "red.app", true)?;
             driver.discard_cluster()?;

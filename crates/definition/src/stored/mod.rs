@@ -51,7 +51,7 @@ pub struct Restorable {
 #[derive(Debug, thiserror::Error)]
 pub enum DefinitionError {
     /// A part cannot be read.
-    #[error("the backup's definition is not usable: {0}")]
+    #[error("failed to read the backup's definition")]
     Encoding(#[from] EncodingError),
     /// It has this many clusters.
     #[error("the backup's definition has {0} KafkaClusters instead of one; restore from an export")]

@@ -80,7 +80,7 @@ impl RestoreCluster {
             "this would restore KafkaCluster {cluster:?}; leave out --kafka, or pass another export or backup"
         );
         match &self.output {
-            Some(path) => write_manifests(path, items),
+            Some(path) => write_manifests(path, items, kubectl.namespace.as_deref()),
             None => self.restore(&kubectl, &export, &items),
         }
     }
@@ -171,7 +171,7 @@ fn read_export(path: &Path) -> anyhow::Result<Vec<Value>> {
     Ok(file::decode(&file_name, bytes)?)
 }
 
-fn write_manifests(path: &Path, resources: Vec<Value>) -> anyhow::Result<()> {
+fn write_manifests(path: &Path, resources: Vec<Value>, namespace: Option<&str>) -> anyhow::Result<()> {
     print_review(&resources);
     let count = resources.len();
     let text = if path.extension().is_some_and(|extension| extension == "json") {
@@ -182,9 +182,11 @@ fn write_manifests(path: &Path, resources: Vec<Value>) -> anyhow::Result<()> {
 
     let file_name = path.display();
     write_private_file(path, text.as_bytes()).with_context(|| format!("failed to create {file_name}"))?;
+    // The manifests name no namespace.
+    let namespace = namespace.unwrap_or("NAMESPACE");
     eprintln!(
         "Wrote {count} objects, which include private keys. Check them, and then run: \
-         kubectl ottla restore cluster {file_name}"
+         kubectl ottla restore cluster {file_name} --namespace {namespace}"
     );
     Ok(())
 }

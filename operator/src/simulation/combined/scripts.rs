@@ -59,7 +59,8 @@ fn old_export_does_not_restore_revoked_access() {
 #[test]
 fn a_retention_that_neither_the_export_nor_the_backup_has_waits_for_the_administrator() {
     // The wait makes the backup newer than the export.
-    let trace = assert_passes(&on_one_node(&[Export, Wait(10), Commit(ChangeRetention(Orders)), LoseNamespace]));
+    let trace =
+        assert_passes(&on_one_node(&[Export, Wait(10), Commit(ChangeRetention(Orders)), LoseNamespace]));
     assert!(trace.contains("ConfigWithheld"));
 }
 

@@ -12,7 +12,7 @@ warnings=$(rust_warnings)
 
 file_lengths() { # no file written by hand is longer than 800 lines
   local long
-  long=$(git ls-files '*.rs' '*.py' '*.sh' '*.md' '*.yaml' | grep -vE '/generated/|^crds/|/crds/|^docs/reference/kafka(cluster|-tools)' | while read -r file; do
+  long=$(git ls-files '*.rs' '*.py' '*.sh' '*.md' '*.yaml' | grep -vE '/generated/|^crds/|/crds/|^docs/reference/(commands|kafkacluster|kafka-tools)' | while read -r file; do
     lines=$(wc -l <"$file"); [ "$lines" -le 800 ] || echo "$lines $file"
   done)
   [ -z "$long" ] || { echo "longer than 800 lines:"; echo "$long"; return 1; }

@@ -1,5 +1,5 @@
-//! Fuzzes the restore of a backup's definition, which is untrusted. The input is packed, so that it reaches the
-//! code that selects and combines the objects.
+//! Fuzzes the restore of a backup's definition, which is untrusted. The input is packed, so that it reaches
+//! the code that selects and combines the objects.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -87,7 +87,8 @@ impl<'a> RestorePointCreator<'a> {
         }
     }
 
-    /// Uploads the whole backlog. If `have_writes_ended`, a restore of this point needs no gap in its offsets.
+    /// Uploads the whole backlog. If `have_writes_ended`, a restore of this point needs no gap in its
+    /// offsets.
     pub(super) async fn create_last_point(&mut self, have_writes_ended: bool) -> Result<(), BackupError> {
         let mut failures = 0;
         loop {

@@ -54,8 +54,8 @@ impl BackupService {
         Ok(())
     }
 
-    /// The name is stored, because a `KafkaCluster` that is created again on the same volumes looks old to the
-    /// operator.
+    /// The name is stored, because a `KafkaCluster` that is created again on the same volumes looks old to
+    /// the operator.
     fn unchecked_name(&self, image: &MetadataImage) -> Option<String> {
         let is_set = |key| state::get::<String>(image, CLUSTER, key).is_some();
         if self.setup.restore.is_some() || is_set(state::PLAN) || is_set(STARTED_EMPTY) {

@@ -53,7 +53,8 @@ impl BackupService {
         Ok(warnings)
     }
 
-    /// A running member would keep its position in the deleted topic, or start at the end of the restored one.
+    /// A running member would keep its position in the deleted topic, or start at the end of the restored
+    /// one.
     pub(super) async fn check_no_subscribers(
         &self,
         topic: &str,

@@ -24,7 +24,8 @@ const MAX_DIGEST_BYTES: usize = 64;
 /// A part of the definition. The parts of one update are written in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DefinitionPart {
-    /// The brokers' [`AclMode`](crate::protections::AclMode). Its name is the digest, and there is no content.
+    /// The brokers' [`AclMode`](crate::protections::AclMode). Its name is the digest, and there is no
+    /// content.
     Authorizer,
     /// The [`Protections`](crate::protections::Protections) of the spec, in JSON.
     Protections,

@@ -301,7 +301,8 @@ pub fn restored_point(image: &MetadataImage) -> Option<TimestampMs> {
     get(image, CLUSTER, POINT).map(TimestampMs)
 }
 
-/// The time as of which a restored cluster got its passwords and ACLs. Release 0.3.0 took them from the point.
+/// The time as of which a restored cluster got its passwords and ACLs. Release 0.3.0 took them from the
+/// point.
 pub fn access_time(image: &MetadataImage) -> Option<TimestampMs> {
     let point = restored_point(image)?;
     Some(get(image, CLUSTER, ACCESS_TIME).map_or(point, TimestampMs))

@@ -59,8 +59,8 @@ impl Export {
     }
 }
 
-/// Writes to a new file, or for `-` to standard output. An existing file could have the only copy of an earlier
-/// cluster's keys.
+/// Writes to a new file, or for `-` to standard output. An existing file could have the only copy of an
+/// earlier cluster's keys.
 pub fn write_private_file(path: &Path, content: &[u8]) -> io::Result<()> {
     if path.as_os_str() == "-" {
         return io::stdout().write_all(content).and_then(|()| io::stdout().flush());

@@ -1,4 +1,5 @@
-//! What the cluster's reconciler and the task that [stores its definition](crate::definition) tell each other.
+//! What the cluster's reconciler and the task that [stores its definition](crate::definition) tell each
+//! other.
 
 use ottla_backup::protections::Protections;
 use serde_json::Value;

@@ -1,5 +1,5 @@
-//! Hands each cluster's definition to its brokers, which store it with the backup. The operator never contacts
-//! the object store.
+//! Hands each cluster's definition to its brokers, which store it with the backup. The operator never
+//! contacts the object store.
 
 mod changes;
 mod read;

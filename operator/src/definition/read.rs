@@ -137,7 +137,8 @@ pub async fn resources(
     Ok(collector.finish())
 }
 
-/// Resources disappear one by one with their namespace or their CRD. The backup must keep them for the restore.
+/// Resources disappear one by one with their namespace or their CRD. The backup must keep them for the
+/// restore.
 pub async fn check_not_terminating(key: &ClusterKey, context: &Context) -> Result<(), DefinitionError> {
     let client = context.writer.client();
     let is_active = |metadata: Option<ObjectMeta>| metadata.is_some_and(|it| it.deletion_timestamp.is_none());

@@ -98,8 +98,8 @@ impl Snapshot {
         Ok(parts)
     }
 
-    /// While a Secret is missing, the last complete definition stays. The protections still follow the spec, so
-    /// that a restore of that definition cannot open the cluster.
+    /// While a Secret is missing, the last complete definition stays. The protections still follow the spec,
+    /// so that a restore of that definition cannot open the cluster.
     fn differences(&self, stored: &Digests) -> Vec<DefinitionPart> {
         let mut wanted = vec![(DefinitionPart::Protections, &self.protections.digest)];
         if self.secrets.missing.is_none() {

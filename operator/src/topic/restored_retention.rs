@@ -1,6 +1,6 @@
-//! Keeps a `KafkaTopic` from deleting the records that a cluster's restore has just brought back. Its retention
-//! may be from before a change that the backup has. So a shorter one is withheld (not
-//! applied) until the spec has matched the topic once.
+//! Keeps a `KafkaTopic` from deleting the records that a cluster's restore has just brought back. Its
+//! retention may be from before a change that the backup has. So a shorter one is withheld (not applied)
+//! until the spec has matched the topic once.
 
 use super::{
     adoption::is_managed,

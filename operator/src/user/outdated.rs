@@ -24,8 +24,8 @@ use serde_json::json;
 
 const MAX_CONCURRENT_REQUESTS: usize = 8;
 
-/// Removes from `desired` the allow ACLs that Kafka lacks, adds the deny ACLs that only Kafka has, and returns
-/// both. `None` if the resource is not outdated.
+/// Removes from `desired` the allow ACLs that Kafka lacks, adds the deny ACLs that only Kafka has, and
+/// returns both. `None` if the resource is not outdated.
 pub fn withhold_acls(
     user: &KafkaUser,
     desired: &mut UserSettings,

@@ -101,8 +101,8 @@ pub struct RestoreSpec {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_revoked: bool,
 
-    /// Serves although this spec is more open than the backup's cluster, or it or a `KafkaTopic` has a shorter
-    /// retention.
+    /// Serves although this spec is more open than the backup's cluster, or it or a `KafkaTopic` has a
+    /// shorter retention.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_weaker_settings: bool,
 
@@ -138,7 +138,8 @@ pub struct ClusterBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
     /// `InBackup` if the backup has the CAs and the Secrets. Otherwise `Exported` if `kubectl ottla backup
-    /// export` has saved them, `ExportOutdated` if they or the tenants have changed since, else `NotExported`.
+    /// export` has saved them, `ExportOutdated` if they or the tenants have changed since, else
+    /// `NotExported`.
     #[serde(default)]
     pub secrets: String,
 }

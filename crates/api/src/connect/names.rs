@@ -6,8 +6,8 @@ use std::{collections::BTreeMap, fmt::Write as _};
 /// Label: name of the `KafkaConnect`. Its objects lack the label of the cluster, whose reconciler would prune
 /// them, and whose NetworkPolicy would admit the workers to the internal ports.
 pub const CONNECT: &str = "ottla.dev/connect";
-/// Annotation of a restored `KafkaCluster`, or of one `KafkaConnect`: the `status.clusterId` of the cluster on
-/// which held workers may start.
+/// Annotation of a restored `KafkaCluster`, or of one `KafkaConnect`: the `status.clusterId` of the cluster
+/// on which held workers may start.
 pub const RESUMED_ON: &str = "ottla.dev/resumed-on";
 /// Finalizer of a `KafkaConnector` that owns its connector.
 pub const FINALIZER: &str = "ottla.dev/connector";

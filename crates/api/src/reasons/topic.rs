@@ -73,8 +73,8 @@ pub(super) const REASONS: &[Reason] = &[
         "Set the values that the message names in `spec.config`. To apply the exported values instead, remove \
          the annotation `ottla.dev/exported-at`.",
     ),
-    // The topic comes from the cluster's restore, and the spec would delete its records sooner. The topic keeps
-    // its retention.
+    // The topic comes from the cluster's restore, and the spec would delete its records sooner. The topic
+    // keeps its retention.
     Reason::new(
         "RetentionWithheld",
         "Set the values that the message names in `spec.config`, and shorten them after that if you want. To \

@@ -26,11 +26,12 @@ const CONCURRENT_PATCHES: usize = 8;
 
 #[derive(Debug, clap::Args)]
 pub struct RestoreCluster {
-    /// A file from `kubectl ottla backup export` or from --output, or - for standard input. With --store, only
-    /// its Secrets are used
+    /// A file from `kubectl ottla backup export` or from --output, or - for standard input. With --store,
+    /// only its Secrets are used
     #[arg(value_name = "FILE", required_unless_present = "store")]
     export: Option<PathBuf>,
-    /// The store with the backup: a file with a KafkaObjectStore and its Secret, or the name of an existing one
+    /// The store with the backup: a file with a KafkaObjectStore and its Secret, or the name of an existing
+    /// one
     #[arg(long, value_name = "FILE|NAME")]
     store: Option<String>,
     #[command(flatten)]

@@ -73,7 +73,8 @@ pub struct RestorePlan {
 pub enum RestoreStep {
     /// Creates this object.
     Create(Value),
-    /// Updates labels, annotations, data and `spec.restore`. The object has the resource version that was checked.
+    /// Updates labels, annotations, data and `spec.restore`. The object has the resource version that was
+    /// checked.
     Replace(Value),
 }
 

@@ -1,5 +1,5 @@
-//! Reads a backup's definition through a short-lived pod, because often only pods reach the store. The private
-//! key stays on this machine.
+//! Reads a backup's definition through a short-lived pod, because often only pods reach the store. The
+//! private key stays on this machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,8 @@ impl ReaderOptions {
         );
         let image = self.image.clone().map_or_else(|| default_image(kubectl), Ok)?;
 
-        // The pod gets copies, so that wrong credentials leave nothing behind that a second attempt would use.
+        // The pod gets copies, so that wrong credentials leave nothing behind that a second attempt would
+        // use.
         let mut temporary = TemporaryObjects { kubectl, references: Vec::new() };
         let proxy_secret = applied.spec.proxy.as_mut().and_then(|proxy| proxy.secret.as_mut());
         for reference in applied.spec.credentials.secret.iter_mut().chain(proxy_secret) {

@@ -40,8 +40,8 @@ pub struct AppliedBackup {
     /// The protections of the spec in JSON, which brokers compare with the backup's. Also frozen afterward.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_protections: Option<String>,
-    /// The name under which a new cluster looks for an earlier backup. A running cluster never gets one, which
-    /// would restart it.
+    /// The name under which a new cluster looks for an earlier backup. A running cluster never gets one,
+    /// which would restart it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Whether that check is skipped. It stays set, so that removing `startEmpty` restarts no broker.

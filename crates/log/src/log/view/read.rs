@@ -80,8 +80,8 @@ impl LogView {
     }
 
     /// The offset at which a consumer's read from `offset` should start, skipping segments that contain only
-    /// an empty batch. Earlier releases left long runs of them, as the gap after a restore does, and librdkafka
-    /// fails after about ten such responses.
+    /// an empty batch. Earlier releases left long runs of them, as the gap after a restore does, and
+    /// librdkafka fails after about ten such responses.
     ///
     /// The last batch below `up_to` is not skipped, so that the consumer reaches the end. Does no I/O.
     #[must_use]

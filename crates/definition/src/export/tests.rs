@@ -114,7 +114,7 @@ fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
     assert_eq!(items[5]["spec"]["restore"], json!({"store": "main", "clusterId": "new"}));
     let annotations = json!({"ottla.dev/owner": "orders", EXPORTED_AT: "1970-01-01T00:00:00.000Z"});
     let metadata = json!({"name": "orders", "annotations": annotations});
-    assert_eq!(items[7], json!({"kind": "KafkaTopic", "metadata": metadata, "spec": {"cluster": "demo"}}));
+    assert_eq!(items[6], json!({"kind": "KafkaTopic", "metadata": metadata, "spec": {"cluster": "demo"}}));
     assert_eq!(exported_items(object("KafkaCluster", "demo", &json!({})), &others), None);
 }
 

@@ -14,7 +14,7 @@ import release_fixtures as fixtures
 import share_consumers
 import state
 import transactions
-from release_fixtures import EARLIEST_LOCAL, FIXTURES, GAP, JOBS, KILLED, STOPPED, TIERED, UNFINISHED, UNFLUSHED, Formats, restore
+from release_fixtures import EARLIEST_LOCAL, FIXTURES, GAP, JOBS, KILLED, STOPPED, TIERED, UNFINISHED, UNFLUSHED, Formats
 from wait import until
 
 pytestmark = [pytest.mark.fast, pytest.mark.ours]
@@ -37,6 +37,11 @@ def files(release, tmp_path) -> Path:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters.
         archive.extractall(tmp_path)
     return tmp_path
+
+
+def restore(source: Path, home: Path, settings: dict[str, str] | None = None) -> nodes.Node:
+    """Without the offset gap, so that end offsets and lags can be compared with those of the release."""
+    return fixtures.restore(source, home, {"ottla.restore.offset.gap": "false"} | (settings or {}))
 
 
 def test_every_release_has_a_fixture():
@@ -91,6 +96,15 @@ def test_the_newest_point_of_the_backup_is_restored(files, expected):
 
     # A consumer gets the new record only if the restore has ended the open transaction.
     append(node, UNFINISHED, b"new")
+    assert transactions.read(node.bootstrap, UNFINISHED) == [*expected["unfinished"]["committed"], "new"]
+
+
+@releases_with(Formats.STORES)
+def test_by_default_new_records_follow_the_restored_ones_after_a_gap(files, expected):
+    node = fixtures.restore(files / KILLED, files / "restored")
+    assert transactions.read(node.bootstrap, UNFINISHED) == expected["unfinished"]["committed"]
+
+    assert append(node, UNFINISHED, b"new") >= 2**31
     assert transactions.read(node.bootstrap, UNFINISHED) == [*expected["unfinished"]["committed"], "new"]
 
 

@@ -5,8 +5,8 @@ use crate::keys::{ALLOW_WITHOUT_ACLS, SUPER_USERS};
 use crate::reader::Reader;
 
 pub(crate) const CLASS: &str = "authorizer.class.name";
-/// Enables permissive mode, in which the authorizer reports denials without enforcing them.
 pub(crate) const DENIED_USERS: &str = "ottla.authorizer.denied.users";
+/// Enables permissive mode, in which the authorizer reports denials without enforcing them.
 pub(crate) const PERMISSIVE: &str = "ottla.authorizer.trial.enable";
 /// Kafka's KRaft authorizer, the only one supported.
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";

@@ -4,7 +4,7 @@
 #   docker build --target broker -t ottla-broker .        from source
 #   docker build --target operator -t ottla-operator .
 #   docker build --target tools -t ottla-tools .
-#   docker build --target dev -t ottla-dev .              `desk` is its older name
+#   docker build --target dev -t ottla-dev .
 #   docker build --build-arg PROFILE=pgo --target broker …  as in a release: slower to build, faster to run (docs/dev/pgo.md)
 #   docker buildx build --platform linux/amd64,linux/arm64 --target broker …
 #   make images                                           from the binaries that cargo built here (targets *-local)
@@ -37,13 +37,13 @@ COPY LICENSE* ottla-verify* /
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/ottla-verify"]
 
-FROM scratch AS desk-local
-COPY LICENSE* ottla-desk* /
+FROM scratch AS dev-local
+COPY LICENSE* ottla-dev* /
 USER 1000:1000
 ENV OTTLA_CONTAINER=dev
 WORKDIR /opt/kafka
 EXPOSE 9092
-CMD ["ottla-desk"]
+CMD ["ottla-dev"]
 
 # -- from source. Each platform compiles on its own Rust image, and takes its libraries from there.
 FROM $RUST_IMAGE AS source
@@ -51,7 +51,7 @@ WORKDIR /src
 COPY . .
 
 FROM source AS build
-# `quick` compiles sooner, for `make up`. `dist` is an alias of `release`. `pgo` adds profile-guided optimization and LTO.
+# `quick` compiles sooner, for `make up`. `pgo` adds profile-guided optimization and LTO.
 ARG PROFILE=release
 # With PROFILE=pgo: a release's profile in the context, in place of the training.
 ARG PGO_PROFILE
@@ -60,8 +60,7 @@ ARG BUILDARCH
 ARG TARGETARCH
 # For `--version`, because the context has no .git: --build-arg OTTLA_COMMIT=$(tools/commit.sh)
 ARG OTTLA_COMMIT
-RUN if [ "$PROFILE" = dist ]; then PROFILE=release; fi && \
-    if [ "$PROFILE" = pgo ]; then \
+RUN if [ "$PROFILE" = pgo ]; then \
       tools/pgo/build.sh target broker operator tools; \
     else \
       cargo build --profile "$PROFILE" --locked --bin ottla-broker --bin ottla-operator --bin ottla-tools; \
@@ -90,19 +89,17 @@ WORKDIR /data
 EXPOSE 9092
 ENTRYPOINT ["/usr/bin/ottla-broker"]
 
-FROM build AS build-desk
+FROM build AS build-dev
 RUN apt-get update && apt-get install -y --no-install-recommends busybox netcat-openbsd
-RUN tools/stage-desk.sh /image/ottla-desk /image/ottla-broker/usr/bin/ottla-broker
+RUN tools/stage-dev.sh /image/ottla-dev /image/ottla-broker/usr/bin/ottla-broker
 
-FROM scratch AS desk
-COPY --from=build-desk /image/ottla-desk/ /
+FROM scratch AS dev
+COPY --from=build-dev /image/ottla-dev/ /
 USER 1000:1000
 ENV OTTLA_CONTAINER=dev
 WORKDIR /opt/kafka
 EXPOSE 9092
-CMD ["ottla-desk"]
-
-FROM desk AS dev
+CMD ["ottla-dev"]
 
 FROM source AS build-verify
 # For librdkafka.

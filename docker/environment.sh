@@ -101,7 +101,7 @@ assume_cluster_id() { # new nodes that name none must agree on one; a formatted 
     export CLUSTER_ID=T3R0bGEgb24gYSBkZXNrIQ
 }
 
-# A missing safeguard is then a warning, not an error: docs/reference/desk-image.md.
+# A missing safeguard is then a warning, not an error: docs/reference/dev-image.md.
 export OTTLA_CONTAINER=dev
 
 find_file

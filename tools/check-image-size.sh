@@ -6,7 +6,7 @@ status=0
 
 for image; do
   limit_mb=60
-  [[ $image != ottla-dev:* && $image != ottla-desk:* ]] || limit_mb=66 # the broker plus a shell
+  [[ $image != ottla-dev:* ]] || limit_mb=66 # the broker plus a shell
 
   bytes=$(docker image inspect --format '{{.Size}}' "$image")
   mb=$(((bytes + 999999) / 1000000))

@@ -3,7 +3,6 @@
 
 export CARGO_TARGET_DIR=${TARGET:-${CARGO_TARGET_DIR:-target}}
 profile=${OTTLA_PROFILE:-${default_profile:-quick}}
-[ "$profile" != dist ] || profile=release # an alias
 tool_cache=${XDG_CACHE_HOME:-~/.cache}/ottla
 
 new_results() { # NAME: an empty directory for this run

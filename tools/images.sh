@@ -1,15 +1,13 @@
 #!/bin/bash
 # images.sh TARGET VERSION [NAME...]: builds binaries with cargo and, from them, the images ottla-NAME:VERSION.
 # Names: broker, dev (the broker with a shell), operator, tools, verify (the tests' load generator). Default: all.
-# desk is the older name of dev. Either one builds the image with both names.
 # Where cargo cannot build for Linux, or the programs of dev cannot be had, an image is built from source.
 # BUILT=1: the binaries exist already. OTTLA_PROFILE=quick: compiles sooner, but the images are larger and slower.
 # OTTLA_PROFILE=pgo: the binaries of a release, from tools/pgo/build.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=$1 version=$2 profile=${OTTLA_PROFILE:-release}; shift 2
-[ "$profile" != dist ] || profile=release # an alias
-names=("${@/#dev/desk}"); [ $# != 0 ] || names=(broker desk operator tools verify)
+names=("$@"); [ $# != 0 ] || names=(broker dev operator tools verify)
 
 build() {
   if [ "$profile" = pgo ]; then
@@ -19,20 +17,20 @@ build() {
   fi
 }
 
-has_desk_programs() {
+has_dev_programs() {
   { command -v busybox && command -v nc.openbsd; } >/dev/null ||
     { [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && kind/packages.sh busybox netcat-openbsd; }
 }
 
 staged=$(mktemp -d); trap 'rm -rf "$staged"' EXIT
 if [ "$(uname)" = Linux ] && command -v cargo >/dev/null; then
-  binaries=("${names[@]/desk/broker}")
+  binaries=("${names[@]/dev/broker}")
   [ -n "${BUILT:-}" ] || build "${binaries[@]}"
   for name in "${names[@]}"; do
-    if [ "$name" != desk ]; then
+    if [ "$name" != dev ]; then
       tools/stage-image.sh "$staged/$name/ottla-$name" "$target/$profile/ottla-$name"
-    elif has_desk_programs; then
-      tools/stage-desk.sh "$staged/desk/ottla-desk" "$target/$profile/ottla-broker"
+    elif has_dev_programs; then
+      tools/stage-dev.sh "$staged/dev/ottla-dev" "$target/$profile/ottla-broker"
     fi
   done
 fi
@@ -46,8 +44,4 @@ for name in "${names[@]}"; do
   docker build --quiet --build-arg "PROFILE=$profile" --build-arg OTTLA_COMMIT \
     --file Dockerfile --target "$name$suffix" --tag "ottla-$name:$version" "$context" >/dev/null
   echo "built the image ottla-$name:$version"
-  if [ "$name" = desk ]; then
-    docker tag "ottla-desk:$version" "ottla-dev:$version"
-    echo "built the image ottla-dev:$version"
-  fi
 done

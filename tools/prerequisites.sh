@@ -45,7 +45,7 @@ for_load_generator() { # bench/ compiles librdkafka
 
 for_engine() { need "a running Docker engine" "docker.io runc containerd iptables jq$(docker_client)" has_engine; }
 docker_client() { [ "$(os_release VERSION_CODENAME)" = bookworm ] || echo " docker-cli"; } # a separate package since Debian 13
-for_desk() { need "BusyBox, and OpenBSD's netcat as nc.openbsd" "busybox netcat-openbsd" has busybox nc.openbsd; }
+for_dev() { need "BusyBox, and OpenBSD's netcat as nc.openbsd" "busybox netcat-openbsd" has busybox nc.openbsd; }
 for_python() { need_toolchain "Python $PYTHON_VERSION, with venv: https://www.python.org/downloads/" install_python has_python; }
 for_go() { need_toolchain "Go $GO_MINIMUM or newer: https://go.dev/doc/install" install_go has_go; }
 
@@ -81,7 +81,7 @@ for_test() {
   need "openssl" openssl has openssl
   need "Docker Compose" docker-compose has_compose
   need "chromium-headless-shell" chromium-headless-shell has chromium-headless-shell
-  for_desk
+  for_dev
   need "ip and iptables" "iproute2 iptables" has ip iptables
   need "mkfs.ext4" e2fsprogs has mkfs.ext4
   need "nsenter" util-linux has nsenter
@@ -109,7 +109,7 @@ for_images() {
 
 for_release() { # all images are assembled here, so that they have the same broker
   for_images
-  for_desk
+  for_dev
 }
 
 for_up() {

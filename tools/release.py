@@ -27,14 +27,12 @@ import licenses
 ROOT = Path(__file__).parent.parent
 PACKAGES = {
     "broker": "ottla-broker",
-    "desk": "ottla-broker",
     "dev": "ottla-broker",
     "operator": "ottla-operator",
     "tools": "ottla-kubectl",
 }
 DESCRIPTIONS = {
     "broker": "A Kafka broker",
-    "desk": "The image ottla-dev under its older name",
     "dev": "A Kafka broker with a shell, for development",
     "operator": "The Kubernetes operator for Ottla",
     "tools": "Kafka's command line tools",

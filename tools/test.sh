@@ -11,7 +11,6 @@ tier=$1; shift
 export CARGO_INCREMENTAL=0
 read -ra names <<<"${*//,/ }"
 [ ${#names[@]} != 0 ] || names=("${all_suites[@]}")
-names=("${names[@]/#desk/docker}") # the suite's former name
 
 workers=$(($(nproc) < 4 ? $(nproc) : 4)) # each has 2,000 ports, and a fifth would get Kubernetes' node ports
 declare -A running=()                    # process groups, by the names given to `begin`

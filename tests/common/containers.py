@@ -9,8 +9,8 @@ from version import IMAGE_TAG, SOURCE_VERSION
 
 ROOT = Path(__file__).parents[2]
 VERSION = IMAGE_TAG
-BROKER, DESK = f"ottla-broker:{VERSION}", f"ottla-dev:{VERSION}"
-NAME = "ottla-desk-test"
+BROKER, DEV = f"ottla-broker:{VERSION}", f"ottla-dev:{VERSION}"
+NAME = "ottla-dev-test"
 HERE = "localhost:9092"  # the port that people publish
 
 
@@ -68,11 +68,11 @@ def start(image: str, *options: str, **variables: str) -> None:
 
 
 def ready(container: str = NAME) -> None:
-    """Waits until a container of the image ottla-dev logs that it is ready, under both of its names."""
+    """Waits until a container of the image ottla-dev logs that it is ready."""
 
     def says_so() -> bool:
         assert docker("inspect", "--format", "{{.State.Running}}", container) == "true\n", "it has ended"
-        return all(f"{name}: ready" in logs(container) for name in ("ottla-dev", "ottla-desk"))
+        return "ottla-dev: ready" in logs(container)
 
     until("ready", says_so)
 

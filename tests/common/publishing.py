@@ -15,7 +15,7 @@ from containers import ROOT, run, until
 from stores import installed
 
 VERSION = "0.0.0-rehearsal"
-NAMES = ("broker", "desk", "dev", "operator", "tools")
+NAMES = ("broker", "dev", "operator", "tools")
 COSIGN = "cosign=2.6.0"
 # Installing the package would start a server on all interfaces.
 UNPACK_REGISTRY = 'mkdir -p "$0" && cd "$0" && apt-get download -qq docker-registry && dpkg-deb --extract ./*.deb .'

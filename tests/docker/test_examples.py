@@ -5,7 +5,7 @@ import json
 import nodes
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from containers import BROKER, DESK, NAME, containers, docker, kcat, read, ready, start, until, write
+from containers import BROKER, DEV, NAME, containers, docker, kcat, read, ready, start, until, write
 
 pytestmark = pytest.mark.full
 
@@ -24,7 +24,7 @@ def test_one_node_serves_other_services_and_keeps_its_records(compose):
     project("down")
     project.up()
     reading = ("--bootstrap-server=kafka:29092", "--topic=notes", "--from-beginning", "--max-messages=1")
-    assert docker("run", "--rm", f"--network={NAME}_default", DESK, "kafka-console-consumer", *reading) == "one\n"
+    assert docker("run", "--rm", f"--network={NAME}_default", DEV, "kafka-console-consumer", *reading) == "one\n"
 
 
 def test_three_nodes_tolerate_the_loss_of_one(compose):
@@ -61,7 +61,7 @@ def test_the_volume_of_another_image_is_taken_over(image, inside, owner, compose
     project("up", "--no-start")
     fill = f"mkdir -p /to/{inside} && cp -r /from/. /to/{inside} && chown -R {owner} /to && chmod 755 /to"
     docker(
-        "run", "--rm", "--user=0", f"--volume={written_by_apache}:/from:ro", f"--volume={NAME}_data:/to", DESK, "sh", "-c", fill
+        "run", "--rm", "--user=0", f"--volume={written_by_apache}:/from:ro", f"--volume={NAME}_data:/to", DEV, "sh", "-c", fill
     )
     project.up()
     write("notes", "new")

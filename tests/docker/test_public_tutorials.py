@@ -6,7 +6,7 @@ Strimzi's quickstart runs on kind: tests/e2e/test_tutorials.py.
 import shlex
 
 import pytest
-from containers import BROKER, DESK, NAME
+from containers import BROKER, DEV, NAME
 from terminal import PRODUCER_PROMPT, SHELL_PROMPT, Terminal, typed
 
 pytestmark = pytest.mark.full
@@ -36,7 +36,7 @@ def converse(shell: Terminal, producer: str, consumer: str) -> None:
 
 def test_apaches_quickstart():
     """https://kafka.apache.org/quickstart, steps 2 to 5. The image's /opt/kafka stands for the unpacked download."""
-    with Terminal(f"docker run -it --name {NAME} {DESK} bash") as server:
+    with Terminal(f"docker run -it --name {NAME} {DEV} bash") as server:
         server.sees(SHELL_PROMPT)
         server.type('KAFKA_CLUSTER_ID="$(bin/kafka-storage.sh random-uuid)"', SHELL_PROMPT)
         server.type("bin/kafka-storage.sh format --standalone -t $KAFKA_CLUSTER_ID -c config/server.properties", SHELL_PROMPT)
@@ -57,7 +57,7 @@ def test_apaches_quickstart():
 
 def test_the_quick_start_of_apaches_image():
     """https://hub.docker.com/r/apache/kafka"""
-    typed(f"docker run -d --name {NAME} {DESK}")
+    typed(f"docker run -d --name {NAME} {DEV}")
     with Terminal(f"docker exec --workdir /opt/kafka/bin/ -it {NAME} sh") as shell:
         shell.sees(SHELL_PROMPT)
         shell.type(
@@ -103,9 +103,9 @@ def test_confluents_tutorial(compose):
 
 def test_the_manual_of_bitnamis_image():
     """https://github.com/bitnami/containers/blob/c769ac689c0c0e32c27d1bd357d6820261d5fc2d/bitnami/kafka/README.md"""
-    client = f"docker run -it --rm --network {NAME} {DESK}"
+    client = f"docker run -it --rm --network {NAME} {DEV}"
     typed(f"docker network create {NAME} --driver bridge")
-    typed(f"docker run -d --name {NAME} --network {NAME} -e ALLOW_PLAINTEXT_LISTENER=yes {DESK}")
+    typed(f"docker run -d --name {NAME} --network {NAME} -e ALLOW_PLAINTEXT_LISTENER=yes {DEV}")
     with Terminal(f"{client} kafka-console-producer.sh --bootstrap-server {NAME}:9092 --topic test") as producer:
         type_records(producer)
         producer.ends()

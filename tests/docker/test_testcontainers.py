@@ -11,7 +11,7 @@ from pathlib import Path
 
 import apache
 import pytest
-from containers import DESK, NAME, ROOT, docker, read, run, write
+from containers import DEV, NAME, ROOT, docker, read, run, write
 
 pytestmark = pytest.mark.full
 
@@ -40,7 +40,7 @@ def serve_each(command: list, image: str, ways: int) -> None:
 def test_python():
     libraries = apache.PEERS / "testcontainers"
     image = f"{NAME}:7.0.0"  # `with_kraft` reads the tag as Confluent's version
-    docker("tag", DESK, image)
+    docker("tag", DEV, image)
     try:
         serve_each(["env", f"PYTHONPATH={libraries}", sys.executable, PROGRAMS / "python/start.py"], image, 2)
     finally:
@@ -50,10 +50,10 @@ def test_python():
 def test_go(tmp_path):
     go = shutil.which("go", path=f"{os.environ['PATH']}:/usr/local/go/bin")
     run(RETRY, go, "-C", PROGRAMS / "go", "build", "-mod=readonly", "-buildvcs=false", "-o", tmp_path / "start", ".", seconds=550)
-    serve_each([tmp_path / "start"], DESK, 1)
+    serve_each([tmp_path / "start"], DEV, 1)
 
 
 def test_java(tmp_path):
     fetch = ("dependency:copy-dependencies", f"-DoutputDirectory={tmp_path}")
     run(RETRY, "mvn", "-q", "-B", "-f", PROGRAMS / "java/pom.xml", *fetch, seconds=500)
-    serve_each(["java", "-cp", f"{tmp_path}/*", PROGRAMS / "java/Start.java"], DESK, 2)
+    serve_each(["java", "-cp", f"{tmp_path}/*", PROGRAMS / "java/Start.java"], DEV, 2)

@@ -4,7 +4,7 @@ import json
 
 import pytest
 from certificates import CertificateAuthority, openssl
-from containers import DESK, NAME, docker, kcat, logs, read, ready, start, write
+from containers import DEV, NAME, docker, kcat, logs, read, ready, start, write
 
 pytestmark = pytest.mark.full
 
@@ -15,7 +15,7 @@ def brokers() -> list[dict]:
 
 def test_commands_answer_for_variables_and_listeners_follow_the_advertised_ones():
     start(
-        DESK,
+        DEV,
         HOSTNAME_COMMAND="echo 127.0.0.1",
         BROKER_ID_COMMAND="echo kafka-7 | cut -d- -f2",
         KAFKA_ADVERTISED_LISTENERS="INSIDE://:9093,OUTSIDE://_{HOSTNAME_COMMAND}:9092",
@@ -27,14 +27,14 @@ def test_commands_answer_for_variables_and_listeners_follow_the_advertised_ones(
 
 
 def test_a_command_without_an_answer_ends_the_start():
-    start(DESK, HOSTNAME_COMMAND="false")
+    start(DEV, HOSTNAME_COMMAND="false")
     assert docker("wait", NAME) == "1\n"
     assert "HOSTNAME_COMMAND failed or printed nothing" in logs(NAME)
 
 
 def test_a_node_without_a_controller_protocol_or_with_a_policy_starts_with_warnings():
     start(
-        DESK,
+        DEV,
         KAFKA_PROCESS_ROLES="broker,controller",
         KAFKA_NODE_ID="1",
         KAFKA_LISTENERS="PLAINTEXT://:9092,SASL_PLAINTEXT://:9094,CONTROLLER://:9093",
@@ -54,7 +54,7 @@ def test_a_node_without_a_controller_protocol_or_with_a_policy_starts_with_warni
 def test_a_mounted_file_is_read_and_the_node_shuts_down_gracefully(tmp_path):
     tmp_path.chmod(0o755)
     (tmp_path / "server.properties").write_text("node.id=5\r\nlog.dirs = /tmp/own\r\n")
-    start(DESK, f"--volume={tmp_path}:/mnt/shared/config:ro")
+    start(DEV, f"--volume={tmp_path}:/mnt/shared/config:ro")
     ready()
     assert brokers() == [{"id": 5, "name": "localhost:9092"}]
     assert "node.id=5" in docker("exec", NAME, "cat", "/tmp/own/meta.properties")
@@ -67,7 +67,7 @@ def test_a_mounted_file_is_read_and_the_node_shuts_down_gracefully(tmp_path):
     [("/var/lib/kafka/data", ""), ("/bitnami/kafka", "/data"), ("/tmp/kraft-combined-logs", ""), ("/data", "/data")],
 )
 def test_records_go_into_the_volume(volume, directory):
-    start(DESK, f"--volume={NAME}:{volume}")
+    start(DEV, f"--volume={NAME}:{volume}")
     ready()
     assert "meta.properties" in docker("exec", NAME, "ls", volume + directory)
 
@@ -79,7 +79,7 @@ def test_keys_and_passwords_are_files_in_one_directory(tmp_path):
     for path in (tmp_path, tmp_path / "node.p12"):
         path.chmod(0o755)
     start(
-        DESK,
+        DEV,
         f"--volume={tmp_path}:/etc/kafka/secrets:ro",
         KAFKA_ADVERTISED_LISTENERS="SSL://127.0.0.1:9092,PLAINTEXT://localhost:29092",
         KAFKA_SSL_KEYSTORE_TYPE="PKCS12",

@@ -54,7 +54,7 @@ def test_an_image_has_labels_and_license_texts(published, name):
 
     for expected in ("Tokio Contributors", "aws-lc/LICENSE", "Debian package libc6", "GNU LESSER GENERAL PUBLIC LICENSE"):
         assert expected in texts
-    assert ("Debian package bash" in texts) == (name in ("desk", "dev"))
+    assert ("Debian package bash" in texts) == (name == "dev")
 
 
 def test_the_chart_defaults_to_the_published_images(published):

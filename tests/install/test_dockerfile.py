@@ -54,7 +54,7 @@ def build(rust_image):
     subprocess.run(["docker", "rmi", *tags], capture_output=True)
 
 
-@pytest.mark.parametrize("target", ["broker", "desk", "dev"])
+@pytest.mark.parametrize("target", ["broker", "dev"])
 def test_a_broker_image_serves_clients_and_has_the_tools(build, target, report):
     image = build(target)
     containers.start(image)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.fast
     [
         ("charts/ottla/Chart.yaml", "version: {0}\nappVersion: {0}\nkubeVersion: 1.31.0"),
         ("fuzz/Cargo.lock", 'name = "ottla-log"\nversion = "{0}"\nname = "serde"\nversion = "1.0.0"'),
-        ("examples/compose.yaml", "image: ottla-desk:{0}"),
+        ("examples/compose.yaml", "image: ottla-dev:{0}"),
         ("README.md", "ottla-$it:{0}, ottla-{0}-linux. The version is {0}. Since 1.0.0."),
         ("restarts.md", "ottla-broker:0.9.10 to ottla-broker:{0}"),
     ],

@@ -144,8 +144,6 @@ def test_make_down_deletes_nothing_if_only_the_environment_names_a_cluster():
     [
         ("broker", 60_000_000, 0),
         ("broker", 60_000_001, 1),
-        ("desk", 66_000_000, 0),
-        ("desk", 66_000_001, 1),
         ("dev", 66_000_000, 0),
         ("dev", 66_000_001, 1),
     ],
@@ -159,18 +157,16 @@ def test_an_image_above_its_limit_fails_the_size_check(tmp_path, name, size, sta
     assert done.returncode == status
 
 
-@pytest.mark.parametrize("names", [[], ["dev"], ["desk"]], ids=["all", "dev", "desk"])
-def test_the_development_image_gets_both_names(tmp_path, names):
-    # On another system than Linux, the script only calls Docker.
+@pytest.mark.parametrize("names", [[], ["dev"]], ids=["all", "dev"])
+def test_the_development_image_is_built_from_source_on_other_systems(tmp_path, names):
     for program, script in {"uname": "echo Darwin", "docker": f'echo "$*" >>{tmp_path}/calls'}.items():
         (tmp_path / program).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / program).chmod(0o755)
 
     done = attempt(ROOT / "tools/images.sh", tmp_path, "1", *names, env={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
 
-    build, tag = [call for call in (tmp_path / "calls").read_text().splitlines() if "ottla-de" in call]
-    assert done.returncode == 0 and "--target desk --tag ottla-desk:1" in build
-    assert tag == "tag ottla-desk:1 ottla-dev:1"
+    [build] = [call for call in (tmp_path / "calls").read_text().splitlines() if "ottla-dev" in call]
+    assert done.returncode == 0 and "--target dev --tag ottla-dev:1" in build
 
 
 def test_make_up_does_not_print_the_notes_of_the_chart(tmp_path):

@@ -44,7 +44,7 @@ once_ready() {
   id=${id:-${KAFKA_BROKER_ID:-1}}
   # Testcontainers and scripts wait for one of these.
   echo "ottla-dev: ready"
-  echo "ottla-desk: ready, or in Kafka's words: [KafkaServer id=$id] started; Kafka Server started; Transitioning from RECOVERY to RUNNING"
+  echo "ottla-dev: in Kafka's words: [KafkaServer id=$id] started; Kafka Server started; Transitioning from RECOVERY to RUNNING"
 }
 
 # Testcontainers formats the directories before `launch`, with an id of its own choice.

@@ -1,5 +1,5 @@
 #!/bin/bash
-# stage-desk.sh DIR BROKER: lays out in DIR the image ottla-dev. It is the broker's image with a shell, and with the paths of the usual Kafka images.
+# stage-dev.sh DIR BROKER: lays out in DIR the image ottla-dev. It is the broker's image with a shell, and with the paths of the usual Kafka images.
 # Takes bash, busybox and OpenBSD's nc from this machine.
 set -euo pipefail
 umask 022
@@ -7,7 +7,7 @@ dir=$1 tools=$(dirname "$0")
 bash=$(command -v bash) busybox=$(command -v busybox) nc=$(command -v nc.openbsd)
 
 "$tools/stage-image.sh" "$dir" "$2" "$bash" "$busybox" "$nc"
-install -m 755 "$tools/../docker/ottla-desk.sh" "$dir/usr/bin/ottla-desk"
+install -m 755 "$tools/../docker/ottla-dev.sh" "$dir/usr/bin/ottla-dev"
 install -D -m 644 "$tools/../docker/environment.sh" "$dir/usr/lib/ottla/environment.sh"
 install -D -m 644 "$tools/../docker/server.properties" "$dir/opt/kafka/config/server.properties"
 cd "$dir"
@@ -32,4 +32,4 @@ chmod 755 etc/confluent
 printf '%s\n' '#!/bin/bash' '. /usr/lib/ottla/environment.sh' >etc/confluent/docker/configure
 touch etc/confluent/docker/{bash-config,ensure} etc/kafka/kafka.properties
 chmod 777 etc/confluent/docker/{configure,ensure}
-for start in etc/kafka/docker/run etc/confluent/docker/{run,launch}; do ln -s /usr/bin/ottla-desk "$start"; done
+for start in etc/kafka/docker/run etc/confluent/docker/{run,launch}; do ln -s /usr/bin/ottla-dev "$start"; done

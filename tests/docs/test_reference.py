@@ -32,6 +32,17 @@ def test_a_field_has_its_type_default_and_allowed_values():
     assert "| `size` | integer | yes |  | 1 to 2147483647 |  |" in lines
 
 
+def test_the_pod_fields_of_a_pool_are_printed_once(ottla):
+    [cluster] = (it for it in crds.load(ottla) if it.kind == "KafkaCluster")
+    spec = cluster.schema["properties"]["spec"]["properties"]
+    assert spec["nodePools"]["items"]["properties"]["pods"]["properties"] == spec["pods"]["properties"]
+
+    page = crds.page(cluster)
+    assert page.count("| [`pods`](#specpods) |") == 2
+    assert "### `spec.pods`" in page
+    assert "### `spec.nodePools[].pods" not in page
+
+
 def test_a_chart_value_is_described_by_the_comment_above_it():
     text = "# Unrelated.\n\n# The image.\nimage:\n  # The tag,\n  # if any.\n  tag: ''\nplain:\n  labels: {}\n"
     assert list(helm_values.rows(text)) == [

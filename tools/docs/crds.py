@@ -17,6 +17,8 @@ API version: `{api_version}`. Resource: `{resource}`. Short name: {short_names}.
 The Default column shows the defaults that the API server fills in. A default that the operator applies is in the description.
 """
 BOUNDS = [("imum", ""), ("Length", " characters"), ("Items", " items"), ("Properties", " entries")]
+# A large object that has the same fields as another one links to that one's sections.
+SAME_FIELDS = {"spec.nodePools[].pods": "spec.pods"}
 
 
 @dataclass(frozen=True)
@@ -85,7 +87,7 @@ def allowed(schema: Schema) -> str:
 def row(parent: str, name: str, schema: Schema, is_required: bool) -> list[str]:
     path, inner = element(f"{parent}.{name}", schema)
     return [
-        f"[{code(name)}](#{anchor(path)})" if "properties" in inner else code(name),
+        f"[{code(name)}](#{anchor(SAME_FIELDS.get(path, path))})" if "properties" in inner else code(name),
         type_name(schema),
         "yes" if is_required else "",
         literal(schema["default"]) if "default" in schema else "",
@@ -105,7 +107,7 @@ def rules(schema: Schema) -> Iterator[str]:
 
 def sections(field: str, outer: Schema) -> Iterator[str]:
     path, schema = element(field, outer)
-    if "properties" not in schema:
+    if "properties" not in schema or path in SAME_FIELDS:
         return
     fields = schema["properties"].items()
     yield f"{'###' if '.' in path else '##'} {code(path)}"

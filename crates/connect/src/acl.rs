@@ -63,6 +63,25 @@ impl Acl {
         self.scope.rule(vec![self.operation])
     }
 
+    /// Whether it allows writes to any topic.
+    pub fn is_topic_write(&self) -> bool {
+        self.allows_on_any_topic(Operation::Write)
+    }
+
+    pub fn allows_on_any_topic(&self, operation: Operation) -> bool {
+        self.scope.resource_type == ResourceType::Topic
+            && [operation, Operation::All].contains(&self.operation)
+    }
+
+    pub fn allows_on_topic(&self, operation: Operation, topic: &str) -> bool {
+        let name = self.scope.name.as_str();
+        let is_match = match self.scope.pattern_type {
+            PatternType::Prefix => topic.starts_with(name),
+            _ => [topic, "*"].contains(&name),
+        };
+        is_match && self.allows_on_any_topic(operation)
+    }
+
     /// The inverse of `to_string`.
     pub fn parse(text: &str) -> Option<Self> {
         // The resource name is last, and may contain spaces.

@@ -1,5 +1,6 @@
 //! The plugins of Kafka Connect workers, and how the workers' pods download them.
 
+use super::OBJECT_NAME;
 use crate::tenant::NAMESPACE;
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -118,7 +119,7 @@ pub struct CaSource {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CaKey {
     /// ConfigMap or Secret name.
-    #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"), length(max = 253))]
+    #[schemars(regex(pattern = OBJECT_NAME), length(max = 253))]
     pub name: String,
     /// Key to read.
     #[schemars(regex(pattern = r"^[-._a-zA-Z0-9]+$"), length(max = 253))]

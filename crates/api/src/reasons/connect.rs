@@ -54,6 +54,13 @@ pub(super) const REASONS: &[Reason] = &[
         "RecordsDropped",
         "Create a `KafkaConnector` with its name and `spec.writes`, or stop it through the REST API.",
     ),
+    // A source with `errors.tolerance: all` has written a topic that no connector's spec lists any more. The
+    // operator keeps that ACL, because the source would drop records without it.
+    Reason::new(
+        "UndeclaredTopic",
+        "Add the topic to the source's `spec.writes`. If the source no longer writes it, remove it from \
+         there again, which revokes the ACL.",
+    ),
     // A Secret or key that the workers mount does not exist. Running workers are not restarted.
     Reason::new("SecretNotFound", "Create the Secret, or remove it from the spec."),
     // A field is invalid. The workers keep the last valid spec.

@@ -11,7 +11,7 @@ use ottla_api::{
         KafkaConnectorSpec,
         properties::{TOLERANCE, is_tolerant},
     },
-    user::{Operation, PatternType, ResourceType},
+    user::{Operation, ResourceType},
 };
 
 /// The longest name in an ACL rule.
@@ -44,7 +44,7 @@ fn has_valid_name(acl: &Acl) -> bool {
 /// Brokers hide the topics that a consumer may not see, so the sink would read nothing and report no error.
 pub fn check_topic_pattern(config: &Config, acls: &AclSet) -> Result<(), Outcome> {
     let has_pattern = config.get(TOPIC_PATTERN).is_some_and(|pattern| !pattern.trim().is_empty());
-    if has_pattern && !allows_on_any_topic(Operation::Read, acls) {
+    if has_pattern && !acls.iter().any(|acl| acl.allows_on_any_topic(Operation::Read)) {
         return Err(invalid(format!(
             "spec.config[{TOPIC_PATTERN}]: the connector may not read any topic; add a rule with the operation \
              Read for the matching topics to spec.acls"
@@ -56,7 +56,7 @@ pub fn check_topic_pattern(config: &Config, acls: &AclSet) -> Result<(), Outcome
 /// A source that tolerates errors would drop every record, and report no error.
 pub fn check_tolerance(config: &Config, declared: &AclSet) -> Result<(), Outcome> {
     let skips_records = config.get(TOLERANCE).is_some_and(|tolerance| is_tolerant(tolerance));
-    if skips_records && !allows_on_any_topic(Operation::Write, declared) {
+    if skips_records && !declared.iter().any(Acl::is_topic_write) {
         return Err(invalid(format!(
             "spec.writes: the connector may not write any topic, so with {TOLERANCE}=all it would drop every \
              record; list its topics in spec.writes"
@@ -65,20 +65,12 @@ pub fn check_tolerance(config: &Config, declared: &AclSet) -> Result<(), Outcome
     Ok(())
 }
 
-fn allows_on_any_topic(operation: Operation, acls: &AclSet) -> bool {
-    acls.iter().any(|acl| {
-        acl.scope.resource_type == ResourceType::Topic && [operation, Operation::All].contains(&acl.operation)
-    })
-}
-
 pub fn may_create(topic: &str, acls: &AclSet) -> bool {
-    let mut creating = acls.iter().filter(|acl| matches!(acl.operation, Operation::Create | Operation::All));
-    creating.any(|Acl { scope, .. }| match (scope.resource_type, scope.pattern_type) {
-        (ResourceType::Cluster, _) => true,
-        (ResourceType::Topic, PatternType::Prefix) => topic.starts_with(&scope.name),
-        (ResourceType::Topic, _) => [topic, "*"].contains(&scope.name.as_str()),
-        _ => false,
-    })
+    let may_create_any = |acl: &Acl| {
+        acl.scope.resource_type == ResourceType::Cluster
+            && matches!(acl.operation, Operation::Create | Operation::All)
+    };
+    acls.iter().any(|acl| may_create_any(acl) || acl.allows_on_topic(Operation::Create, topic))
 }
 
 pub fn declared_acls(spec: &KafkaConnectorSpec, config: &Config) -> AclSet {

@@ -22,6 +22,8 @@ pub enum Action {
     SetState,
     RestartFailed,
     RestartUnassigned,
+    /// Makes Kafka Connect forget which topics the connector has used.
+    ResetTopics,
     Delete,
 }
 
@@ -47,6 +49,7 @@ impl Action {
             Self::SetState => [None, Some(RestRequest::set_state(name, target))],
             Self::RestartFailed => [keep_suspended, Some(RestRequest::restart_failed(name))],
             Self::RestartUnassigned => [None, Some(RestRequest::restart_connector(name))],
+            Self::ResetTopics => [None, Some(RestRequest::reset_active_topics(name))],
             Self::Delete => [None, Some(RestRequest::delete(name))],
         };
         requests.into_iter().flatten().collect()

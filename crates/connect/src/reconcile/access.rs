@@ -10,11 +10,11 @@ use crate::{
     connector::decision::GrantedAcls,
     host::AclVerdict,
     json,
-    kubernetes::Kind,
+    kubernetes::{Kind, KubeError},
     resource::is_degraded,
     workers::{
         access::{self, Login},
-        admission,
+        admission::{self, ConnectKey},
         spec::ExactlyOnce,
     },
 };
@@ -160,10 +160,10 @@ impl ConnectLoop {
         let since = |acl: &Acl| self.unneeded_acls.get(acl).copied().filter(|_| is_complete).unwrap_or(now);
         self.unneeded_acls = current.difference(needed).map(|acl| (acl.clone(), since(acl))).collect();
 
-        // Deleting the CRD leaves the connectors running.
         let is_due = |since: &Instant| now >= *since + REVOCATION_DELAY;
-        if self.unneeded_acls.values().any(is_due) && self.kube.is_connector_crd_deleted().await? {
-            self.unneeded_acls.values_mut().for_each(|since| *since = now);
+        let due = self.unneeded_acls.iter().filter(|(_, since)| is_due(since)).map(|(acl, _)| acl.clone());
+        for acl in self.acls_in_use(pass, needed, due.collect()).await? {
+            self.unneeded_acls.insert(acl, now);
         }
 
         let mut acls = needed.clone();
@@ -179,6 +179,29 @@ impl ConnectLoop {
             AclVerdict::Forbidden(_) => false,
         });
         Ok(acls)
+    }
+
+    /// The ACLs of `due` whose revocation must wait.
+    async fn acls_in_use(&mut self, pass: &Pass, needed: &AclSet, due: AclSet) -> Result<AclSet, KubeError> {
+        self.undeclared_writes.retain(|acl, _| self.unneeded_acls.contains_key(acl));
+        // Deleting the CRD leaves the connectors running.
+        if due.is_empty() || self.kube.is_connector_crd_deleted().await? {
+            return Ok(due);
+        }
+
+        match self.find_undeclared_writes(pass, needed, &due).await {
+            Ok(found) => {
+                let in_use = found.keys().cloned().collect();
+                self.undeclared_writes.retain(|acl, _| !due.contains(acl));
+                self.undeclared_writes.extend(found);
+                Ok(in_use)
+            }
+            Err(error) => {
+                let ConnectKey { namespace, name } = &self.key;
+                tracing::warn!(connect = name, namespace, %error, "failed to read active topics; keeping the ACLs");
+                Ok(due.into_iter().filter(Acl::is_topic_write).collect())
+            }
+        }
     }
 
     /// Deletes the generated user once all workers have restarted with another login.

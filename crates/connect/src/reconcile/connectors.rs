@@ -207,7 +207,7 @@ impl ConnectLoop {
         };
         let name = resource.connector_name();
         let requests = action.requests(&name, decision.target, desired);
-        let validation = desired.map(|desired| RestRequest::validate(&desired.config, LARGE_RESPONSE_BYTES));
+        let sent_config = desired.filter(|_| action.sends_config()).map(|desired| desired.config.clone());
         tracing::info!(
             connector = name,
             connect = self.key.name,
@@ -223,10 +223,11 @@ impl ConnectLoop {
         let namespace = self.key.namespace.clone();
         self.start_job(async move |host| {
             let result = send_all(host, &client, action, &requests).await;
-            let is_rejected = action.sends_config() && matches!(result, Err(RestError::Status(400, _)));
-            let invalid_properties = match validation.filter(|_| is_rejected) {
-                Some(request) => invalid_properties(&shared, &namespace, &client, &request).await,
-                None => Vec::new(),
+            let invalid_properties = match (&result, sent_config) {
+                (Err(RestError::Status(400, _)), Some(config)) => {
+                    invalid_properties(&shared, &namespace, &client, &config).await
+                }
+                _ => Vec::new(),
             };
             JobResult::Action { uid, result, invalid_properties }
         });
@@ -355,6 +356,8 @@ async fn send_all(
             // A starting worker also responds with 404, but with another message.
             Err(RestError::Status(404, message))
                 if action == Action::Delete && message.starts_with("Connector ") => {}
+            // The workers' config disables the tracking of topics, or their reset.
+            Err(RestError::Status(403, _)) if action == Action::ResetTopics => {}
             result => drop(result?),
         }
     }
@@ -367,8 +370,9 @@ async fn invalid_properties(
     shared: &Shared,
     namespace: &str,
     client: &RestClient,
-    request: &RestRequest,
+    config: &Config,
 ) -> Vec<String> {
-    let response = shared.large_responses.run(namespace, shared.host.send(client, request)).await;
+    let request = RestRequest::validate(config, LARGE_RESPONSE_BYTES);
+    let response = shared.large_responses.run(namespace, shared.host.send(client, &request)).await;
     response.and_then(|response| responses::invalid_properties(&response.into_success()?)).unwrap_or_default()
 }

@@ -12,7 +12,6 @@ use ottla_api::{
     conditions::Outcome,
     connect::{DroppedRecords, RunState},
 };
-use std::collections::BTreeSet;
 use tokio::time::sleep;
 
 /// A job that finds nothing new ends after this many polls, in case it is no longer needed.
@@ -35,10 +34,8 @@ impl Denials {
 impl ConnectLoop {
     /// Polls in a job, because each second of delay costs records, and a reconciliation is more expensive.
     pub(super) fn poll_denials(&mut self, pass: &Pass) {
-        // A sink with Kafka's default group counts too, which only costs the polls.
         let mut connectors = pass.connectors().into_iter().flat_map(|listing| listing.details.values());
-        let has_tolerant_source =
-            connectors.any(|running| running.config.is_tolerant && running.config.sink_group.is_none());
+        let has_tolerant_source = connectors.any(RunningConnector::is_tolerant_source);
         if self.denials.is_polling || !has_tolerant_source || !may_drop_denied_records(pass) {
             return;
         }
@@ -69,9 +66,7 @@ impl ConnectLoop {
 
     /// The operator leaves a connector without a resource alone, so its workers report its loss.
     pub(super) fn unmanaged_loss(&self, pass: &Pass) -> Option<Outcome> {
-        let resources = self.observed.connectors.values();
-        let managed = BTreeSet::from_iter(resources.map(|parsed| parsed.resource.connector_name()));
-
+        let managed = self.observed.connector_names();
         pass.connectors()?.details.iter().find_map(|(name, running)| {
             let is_unmanaged = !managed.contains(name) && plan::has_state(&running.status, RunState::Running);
             let denial = self.last_loss(pass, name, running).filter(|_| is_unmanaged)?;

@@ -140,7 +140,7 @@ impl ListingSource<'_> {
     }
 
     /// The caller must decode the body before it awaits anything else.
-    async fn get_large(&self, request: &RestRequest) -> Result<Bytes, RestError> {
+    pub async fn get_large(&self, request: &RestRequest) -> Result<Bytes, RestError> {
         self.shared.large_responses.run(self.namespace, self.get(request)).await
     }
 

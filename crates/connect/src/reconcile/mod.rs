@@ -16,6 +16,7 @@ mod observed;
 mod ownership;
 mod secret_cache;
 mod status;
+mod undeclared_writes;
 mod workload;
 
 pub use inbox::Inbox;
@@ -42,6 +43,7 @@ use ownership::OwnershipSync;
 use secret_cache::SecretCache;
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
+use undeclared_writes::UndeclaredWrite;
 
 /// Kafka Connect has no watch, so its state is polled.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -153,6 +155,8 @@ struct ConnectLoop {
     granted_acls: AclSet,
     /// The user's ACLs that nothing needs any more, and since when.
     unneeded_acls: BTreeMap<Acl, Instant>,
+    /// Those of them that stay, because a source would drop records without them.
+    undeclared_writes: BTreeMap<Acl, UndeclaredWrite>,
 
     transient_blocker: Stopwatch,
     missing_workers: Stopwatch,
@@ -195,6 +199,7 @@ impl ConnectLoop {
             denials: Denials::default(),
             granted_acls: AclSet::new(),
             unneeded_acls: BTreeMap::new(),
+            undeclared_writes: BTreeMap::new(),
             transient_blocker: Stopwatch::default(),
             missing_workers: Stopwatch::default(),
             unready_pods: Stopwatch::default(),

@@ -281,9 +281,7 @@ impl ConnectLoop {
     async fn list_connectors(&mut self, workers: &[Worker]) -> Result<(RestClient, Listing), String> {
         let mut healthy = Vec::from_iter(workers.iter().filter(|worker| worker.health == Health::Healthy));
         healthy.sort_by_key(|worker| Some(&worker.pod.name) != self.preferred_worker.as_ref());
-        let managed = BTreeSet::from_iter(
-            self.observed.connectors.values().map(|parsed| parsed.resource.connector_name()),
-        );
+        let managed = self.observed.connector_names();
 
         let mut problem = "no worker is healthy".to_owned();
         for worker in &healthy {

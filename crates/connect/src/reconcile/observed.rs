@@ -68,6 +68,11 @@ impl Observed {
         revision::current(self.stateful_set()?)
     }
 
+    /// The names of the connectors that have a resource.
+    pub fn connector_names(&self) -> BTreeSet<String> {
+        self.connectors.values().map(|parsed| parsed.resource.connector_name()).collect()
+    }
+
     /// The names of the pods that check downloads.
     pub fn download_checks(&self) -> Vec<String> {
         self.objects.keys().filter(|(kind, _)| *kind == Kind::Pod).map(|(_, name)| name.clone()).collect()

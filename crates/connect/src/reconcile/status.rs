@@ -1,6 +1,6 @@
 //! Writes the status of a `KafkaConnect`.
 
-use super::{Blocker, ConnectLoop, observe::Pass};
+use super::{Blocker, ConnectLoop, observe::Pass, undeclared_writes::UndeclaredWrite};
 use crate::{
     kubernetes::{Kind, KubeError},
     redaction,
@@ -18,7 +18,7 @@ use ottla_api::{
     },
 };
 use serde_json::json;
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 /// A transient blocker is reported once it has lasted this long.
 const TRANSIENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -107,7 +107,10 @@ impl ConnectLoop {
             {
                 Some(Outcome::degraded("WorkerUnhealthy", problem, false))
             }
-            Ok(_) if outcome.state == State::Ready => self.unmanaged_loss(pass).or(Some(outcome)),
+            Ok(_) if outcome.state == State::Ready => {
+                let undeclared = self.undeclared_writes.values().next().map(UndeclaredWrite::outcome);
+                self.unmanaged_loss(pass).or(undeclared).or(Some(outcome))
+            }
             _ => Some(outcome),
         }
     }
@@ -131,8 +134,7 @@ impl ConnectLoop {
             let classes = self.monitor.common_plugins().into_iter().map(|plugin| plugin.class);
             status.connector_classes = classes.take(MAX_LISTED).collect();
 
-            let resources = self.observed.connectors.values();
-            let managed: BTreeSet<_> = resources.map(|parsed| parsed.resource.connector_name()).collect();
+            let managed = self.observed.connector_names();
             let unmanaged = listing.names.difference(&managed).map(|name| redaction::printable(name));
             status.unmanaged_connectors = unmanaged.take(MAX_LISTED).collect();
         }

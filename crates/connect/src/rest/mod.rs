@@ -131,6 +131,15 @@ impl RestRequest {
         Self { max_response_bytes, ..Self::read(connector_path(name) + "/status") }
     }
 
+    /// The topics that the connector has used since its creation, or since their last reset (KIP-558).
+    pub(crate) fn active_topics(name: &str, max_response_bytes: usize) -> Self {
+        Self { max_response_bytes, ..Self::read(connector_path(name) + "/topics") }
+    }
+
+    pub(crate) fn reset_active_topics(name: &str) -> Self {
+        Self::write("PUT", connector_path(name) + "/topics/reset", None)
+    }
+
     pub(crate) fn create(name: &str, config: &BTreeMap<String, String>, state: TargetState) -> Self {
         let initial_state = match state {
             TargetState::Running => "RUNNING",

@@ -20,6 +20,8 @@ use std::{
 
 /// The most connectors of a Connect cluster, tasks of a connector, or plugins of a worker.
 const MAX_ENTRIES: usize = 2000;
+/// The most active topics of a connector.
+const MAX_TOPICS: usize = 100_000;
 /// More than a quoted message has, so that redaction recognizes a secret at the end of the quote.
 const MAX_MESSAGE_CHARS: usize = 700;
 /// The most Secrets that a `KafkaConnect` can mount.
@@ -72,6 +74,7 @@ pub(crate) struct InstanceState {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(from = "StatusBody")]
 pub(crate) struct ReportedStatus {
+    pub(crate) is_sink: bool,
     pub(crate) connector: InstanceState,
     pub(crate) tasks: Vec<InstanceState>,
     /// The root cause of the connector's failure, or else of the first failed task. It needs redaction.
@@ -83,6 +86,13 @@ pub(crate) struct ReportedStatus {
 pub(crate) struct RunningConnector {
     pub(crate) config: RunningConfig,
     pub(crate) status: ReportedStatus,
+}
+
+impl RunningConnector {
+    /// Whether it drops the records that it may not write.
+    pub(crate) fn is_tolerant_source(&self) -> bool {
+        self.config.is_tolerant && !self.status.is_sink
+    }
 }
 
 /// The connectors of a Connect cluster.
@@ -122,6 +132,11 @@ pub(crate) fn status(body: &[u8]) -> Result<ReportedStatus, RestError> {
     decode(body)
 }
 
+/// Decodes `GET /connectors/NAME/topics`.
+pub(crate) fn active_topics(body: &[u8]) -> Result<Vec<&str>, RestError> {
+    Ok(decode::<ActiveTopicsBody<'_>>(body)?.0)
+}
+
 /// Decodes `GET /connector-plugins`.
 pub(crate) fn plugins(body: &[u8]) -> Result<BTreeSet<Plugin>, RestError> {
     let plugin = |body: PluginBody| Plugin {
@@ -154,6 +169,7 @@ pub fn decode_all(body: &[u8]) -> bool {
         details(body).is_ok(),
         config(body).is_ok(),
         status(body).is_ok(),
+        active_topics(body).is_ok(),
         plugins(body).is_ok(),
         invalid_properties(body).is_ok(),
         !error_message(body).is_empty(),
@@ -206,6 +222,8 @@ struct ExpandedBody {
 
 #[derive(Deserialize)]
 struct StatusBody {
+    #[serde(default)]
+    r#type: String,
     connector: InstanceBody,
     tasks: BoundedList<InstanceBody>,
 }
@@ -220,12 +238,13 @@ struct InstanceBody {
 }
 
 impl From<StatusBody> for ReportedStatus {
-    fn from(StatusBody { connector, tasks: BoundedList(mut tasks) }: StatusBody) -> Self {
+    fn from(StatusBody { r#type, connector, tasks: BoundedList(mut tasks) }: StatusBody) -> Self {
         tasks.sort_by_key(|task| task.id);
         let failed = [&connector].into_iter().chain(&tasks).find(|instance| instance.state == "FAILED");
 
         Self {
             cause: failed.map(|instance| root_cause(instance.trace.as_deref().unwrap_or_default())),
+            is_sink: r#type == "sink",
             connector: connector.summary(),
             tasks: tasks.iter().map(InstanceBody::summary).collect(),
         }
@@ -258,19 +277,19 @@ fn root_cause(trace: &str) -> String {
     redaction::shorten(message.trim(), MAX_MESSAGE_CHARS).to_owned()
 }
 
-/// A list of at most [`MAX_ENTRIES`] items.
-struct BoundedList<T>(Vec<T>);
+/// A list of at most `MAX` items.
+struct BoundedList<T, const MAX: usize = MAX_ENTRIES>(Vec<T>);
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for BoundedList<T> {
+impl<'de, T: Deserialize<'de>, const MAX: usize> Deserialize<'de> for BoundedList<T, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_seq(ListVisitor(PhantomData))
     }
 }
 
-struct ListVisitor<T>(PhantomData<T>);
+struct ListVisitor<T, const MAX: usize>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
-    type Value = BoundedList<T>;
+impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for ListVisitor<T, MAX> {
+    type Value = BoundedList<T, MAX>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list")
@@ -279,12 +298,42 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ListVisitor<T> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<Self::Value, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = input.next_element()? {
-            if items.len() == MAX_ENTRIES {
+            if items.len() == MAX {
                 return Err(A::Error::custom("too many items"));
             }
             items.push(item);
         }
         Ok(BoundedList(items))
+    }
+}
+
+#[derive(Deserialize)]
+struct TopicsBody<'a> {
+    #[serde(borrow)]
+    topics: BoundedList<&'a str, MAX_TOPICS>,
+}
+
+/// A map with one entry, whose key is the connector's name. It is its own visitor.
+#[derive(Default)]
+struct ActiveTopicsBody<'a>(Vec<&'a str>);
+
+impl<'de> Deserialize<'de> for ActiveTopicsBody<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for ActiveTopicsBody<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the topics of one connector")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<Self, A::Error> {
+        let entry = input.next_entry::<IgnoredAny, TopicsBody<'de>>()?;
+        let (_, body) = entry.ok_or_else(|| A::Error::custom("no connector"))?;
+        Ok(Self(body.topics.0))
     }
 }
 

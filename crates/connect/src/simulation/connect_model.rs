@@ -49,6 +49,8 @@ pub struct Connector {
     pub has_dropped_records: bool,
     /// Whether a task did that in the last step.
     pub is_dropping_records: bool,
+    /// The topics that its tasks have read or written since the last reset.
+    pub active_topics: BTreeSet<String>,
     /// When the workers next act on it.
     pub due: Ms,
     needs_restart: bool,
@@ -107,6 +109,7 @@ impl ConnectModel {
             ("POST", "/connectors") => self.create(&name, &body, now, resolve),
             ("PUT", "/connectors/NAME/config") => self.set_config(&name, &body, now, resolve),
             ("PUT", path) if path.ends_with("/config/validate") => self.validate(&body, resolve),
+            ("PUT", "/connectors/NAME/topics/reset") => self.reset_topics(&name),
             (method, path) => self.change(method, path, &name, now),
         }
     }
@@ -193,6 +196,9 @@ impl ConnectModel {
                 Some(status) => status,
                 None => return error(404, format!("No status found for connector {name}")),
             },
+            ("/connectors/NAME/topics", connector) => {
+                json!({name: {"topics": connector.map(|it| it.active_topics.clone()).unwrap_or_default()}})
+            }
             _ => panic!("GET {path} is not modeled"),
         };
         Some((200, body))
@@ -215,7 +221,15 @@ impl ConnectModel {
         if connector.is_reported_unassigned {
             instance.state = "UNASSIGNED";
         }
-        Some(json!({"connector": render(None, &instance), "tasks": tasks}))
+        let type_ = if connector.config["connector.class"] == SINK { "sink" } else { "source" };
+        Some(json!({"type": type_, "connector": render(None, &instance), "tasks": tasks}))
+    }
+
+    fn reset_topics(&mut self, name: &str) -> Reply {
+        if let Some(connector) = self.connectors.get_mut(name) {
+            connector.active_topics.clear();
+        }
+        Some((202, Value::Null))
     }
 
     fn validate(&self, config: &Value, resolve: &dyn Fn(&str) -> String) -> Reply {
@@ -278,6 +292,7 @@ impl ConnectModel {
             is_reported_unassigned: false,
             has_dropped_records: false,
             is_dropping_records: false,
+            active_topics: BTreeSet::new(),
             needs_restart: false,
             due: 0,
         });
@@ -380,6 +395,10 @@ impl Runner<'_> {
             self.step_task(task, id, &connector.started_config, target);
 
             let config = &connector.started_config;
+            if task.state == "RUNNING" {
+                connector.active_topics.extend(config.get("topic").or(config.get("topics")).cloned());
+            }
+
             let is_tolerant = config.get("errors.tolerance").is_some_and(|tolerance| tolerance == "all");
             if task.is_unauthorized() && is_tolerant && config["connector.class"] == SOURCE {
                 task.state = "RUNNING";

@@ -19,8 +19,9 @@ import org.apache.kafka.connect.source.SourceRecord;
 import org.apache.kafka.connect.source.SourceTask;
 
 /**
- * Connectors that move no data, and fail or hang on demand. The property `failure` applies while the file that
- * the property `marker` names exists in the directory of the system property `markers`.
+ * Connectors that fail or hang on demand. The property `failure` applies while the file that the property
+ * `marker` names exists in the directory of the system property `markers`. A source with the property `topic`
+ * writes empty records to it.
  */
 public class TestConnectors {
     static boolean fails(Map<String, String> config, String step) {
@@ -77,12 +78,18 @@ public class TestConnectors {
     }
 
     public static class TestSourceTask extends SourceTask {
+        private String topic;
+
         public List<SourceRecord> poll() throws InterruptedException {
             Thread.sleep(200);
-            return null;
+            return topic == null ? null : List.of(new SourceRecord(null, null, topic, null, null));
         }
 
-        public void start(Map<String, String> config) { logIn(config, "task"); }
+        public void start(Map<String, String> config) {
+            topic = config.get("topic");
+            logIn(config, "task");
+        }
+
         public String version() { return "1"; }
         public void stop() {}
     }

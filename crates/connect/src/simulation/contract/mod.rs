@@ -67,6 +67,17 @@ trait Workers {
         panic!("{name} is not {states:?}: {last:?}")
     }
 
+    async fn expect_topics(&mut self, name: &str, topics: &[&str]) {
+        for _ in 0..MAX_POLLS {
+            let body = self.call(&RestRequest::active_topics(name, SMALL_RESPONSE_BYTES)).await.unwrap();
+            if responses::active_topics(&body).unwrap() == topics {
+                return;
+            }
+            self.pause().await;
+        }
+        panic!("the active topics of {name} are not {topics:?}")
+    }
+
     async fn set_state(&mut self, name: &str, state: TargetState, expected: &[RunState]) {
         self.call(&RestRequest::set_state(name, state)).await.unwrap();
         self.expect(name, expected).await;
@@ -95,6 +106,7 @@ async fn run_script(workers: &mut impl Workers) {
     check_failed_tasks(workers).await;
     check_failed_connector(workers).await;
     check_rejections(workers).await;
+    check_active_topics(workers).await;
 }
 
 async fn check_states(workers: &mut impl Workers) {
@@ -203,6 +215,27 @@ async fn check_rejections(workers: &mut impl Workers) {
     assert_eq!(unchanged.config.hash, ConfigHash::of(&config(name, "none")));
     let names = responses::names(&workers.call(&RestRequest::names()).await.unwrap()).unwrap();
     assert_eq!(Vec::from_iter(names), ["a->b.c", "connector", "tasks"]);
+}
+
+async fn check_active_topics(workers: &mut impl Workers) {
+    let name = "tasks";
+    let writing = |topic: &str| {
+        let mut config = config(name, "none");
+        config.insert("topic".to_owned(), topic.to_owned());
+        RestRequest::set_config(name, &config)
+    };
+    workers.call(&writing("old")).await.unwrap();
+    workers.expect_topics(name, &["old"]).await;
+
+    // They outlive the config, until they are reset. Running tasks then report theirs again.
+    workers.call(&RestRequest::set_config(name, &config(name, "none"))).await.unwrap();
+    assert!(!workers.expect(name, &[Running; 3]).await.status.is_sink);
+    workers.expect_topics(name, &["old"]).await;
+    workers.call(&writing("new")).await.unwrap();
+    workers.expect(name, &[Running; 3]).await;
+    workers.call(&RestRequest::reset_active_topics(name)).await.unwrap();
+    workers.expect_topics(name, &["new"]).await;
+    workers.expect_topics("missing", &[]).await;
 }
 
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Sources with `errors.tolerance=all`, which drop the records that they may not write.
 
-use super::pipeline;
+use super::{connector_acls, pipeline, wait_until_gone};
 use crate::{
     host::DeniedWrite,
     kubernetes::Kind::{Connect, Connector},
@@ -8,7 +8,7 @@ use crate::{
     simulation::{
         connect_model::SOURCE,
         harness::{Harness, ensure},
-        manifests::CONNECT,
+        manifests::{self, CONNECT},
     },
 };
 use ottla_api::connect::TargetState;
@@ -101,4 +101,65 @@ fn the_workers_report_a_source_without_a_resource_that_drops_records() {
 
     harness.call(&RestRequest::set_state("legacy", TargetState::Stopped));
     harness.wait_for_reason(Connect, CONNECT, "Ready", 30);
+}
+
+fn may_write(harness: &Harness, topic: &str) -> bool {
+    connector_acls(harness).contains(&format!("allow Write topic literal * {topic}"))
+}
+
+fn apply_tolerant_source(harness: &mut Harness, topic: &str, writes: &[&str]) {
+    let mut spec = manifests::source(topic);
+    spec["writes"] = json!(writes);
+    spec["config"]["errors.tolerance"] = json!("all");
+    harness.apply(Connector, "tolerant", &spec);
+    harness.wait_for_connector("tolerant", 30);
+}
+
+#[test]
+fn a_source_keeps_the_acl_of_a_deleted_connector_through_which_it_writes() {
+    let mut harness = pipeline();
+    apply_tolerant_source(&mut harness, "shop.orders", &["shop.returns"]);
+    harness.delete(Connector, "orders");
+    wait_until_gone(&mut harness, "orders", 20);
+
+    let message = harness.wait_for_reason(Connect, CONNECT, "UndeclaredTopic", 60);
+    assert!(message.contains("connector tolerant") && message.contains("shop.orders"), "{message}");
+    harness.crash_operator(0);
+    harness.run_for(120);
+    assert_eq!(harness.writes_within(120), 0);
+    assert!(may_write(&harness, "shop.orders"));
+    assert!(!harness.connector("tolerant").unwrap().has_dropped_records);
+
+    apply_tolerant_source(&mut harness, "shop.orders", &["shop.orders"]);
+    harness.wait_for_reason(Connect, CONNECT, "Ready", 20);
+}
+
+#[test]
+fn a_source_loses_the_acl_of_a_topic_only_once_it_has_stopped_writing_it() {
+    let mut harness = pipeline();
+    apply_tolerant_source(&mut harness, "shop.old", &["shop.old"]);
+    apply_tolerant_source(&mut harness, "shop.new", &["shop.new"]);
+    harness.run_for(60);
+    assert!(!may_write(&harness, "shop.old"));
+    harness.wait_for_reason(Connect, CONNECT, "Ready", 0);
+
+    apply_tolerant_source(&mut harness, "shop.new", &["shop.typo"]);
+    harness.wait_for_reason(Connect, CONNECT, "UndeclaredTopic", 60);
+    harness.run_for(120);
+    assert!(!harness.connector("tolerant").unwrap().has_dropped_records);
+
+    harness.delete(Connector, "tolerant");
+    harness.run_for(60);
+    assert!(!may_write(&harness, "shop.new"));
+    harness.wait_for_reason(Connect, CONNECT, "Ready", 0);
+}
+
+#[test]
+fn a_tolerant_sink_keeps_no_write_acl_for_the_topic_that_it_reads() {
+    let mut harness = pipeline();
+    harness.edit(Connector, "archive", &json!({"config": {"errors.tolerance": "all"}}));
+    harness.wait_for_connector("archive", 20);
+    harness.delete(Connector, "orders");
+    harness.run_for(60);
+    assert!(!may_write(&harness, "shop.orders"));
 }

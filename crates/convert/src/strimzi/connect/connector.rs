@@ -1,6 +1,6 @@
 //! Converts a KafkaConnector.
 
-use ottla_api::connect::properties::{SINK_GROUP, apache_sink_group, owned_connector_hint};
+use ottla_api::connect::properties::{SINK_GROUP, TOLERANCE, apache_sink_group, owned_connector_hint};
 use serde_json::{Value, json};
 
 use super::outbound::{own_source_property, reject_outbound};
@@ -88,7 +88,7 @@ pub fn common_fields(source: &Field<'_>, class: &str, workers: &mut Workers<'_>)
 
 /// The new workers start a source with its stored config, so dropping the property would not help.
 pub fn check_tolerance(source: &Field<'_>, workers: &Workers<'_>) {
-    let tolerance = source.at("config").key("errors.tolerance");
+    let tolerance = source.at("config").key(TOLERANCE);
     if workers.derives_acls && tolerance.text().is_some_and(|value| value.eq_ignore_ascii_case("all")) {
         tolerance.report_invalid(
             "this source would drop its records until spec.writes gives it ACLs. Add the Kafka and the \

@@ -4,9 +4,14 @@
 //! finalizer and its mark are set, so that a crash loses none of them. An existing connector is adopted once
 //! it has the resource's config. Until then, deleting the resource leaves it alone.
 
+mod memory;
+mod outcomes;
+
+pub use memory::ConnectorMemory;
+
 use super::{
     assessment::{Assessment, recorded_acls},
-    attempts::{Attempts, Intent},
+    attempts::Intent,
     desired::DesiredConnector,
     dropped,
     plan::{self, Action, ConfigState},
@@ -16,22 +21,20 @@ use super::{
 use crate::{
     acl::{Acl, AclSet},
     redaction::Redactor,
-    resource::{Parsed, is_degraded, while_serving},
-    rest::{
-        RestError,
-        responses::{Listing, RunningConnector},
-    },
+    resource::Parsed,
+    rest::responses::{Listing, RunningConnector},
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ottla_api::{
     KafkaConnector,
-    conditions::{self, Outcome, REASON_SEPARATOR, State},
+    conditions::Outcome,
     connect::{
-        ConnectorRestarts, DroppedRecords, KafkaConnectorStatus, RunState, TargetState,
-        properties::{SINK_GROUP, TOLERANCE, is_tolerant},
+        DroppedRecords, KafkaConnectorStatus, RunState, TargetState,
+        properties::{TOLERANCE, is_tolerant},
     },
 };
+use outcomes::missing_read_topic_message;
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
     time::Duration,
@@ -42,8 +45,6 @@ use tokio::time::Instant;
 const CONFIRMATION_TIMEOUT: SignedDuration = SignedDuration::from_secs(180);
 /// A connector that is unassigned for this long among healthy workers is restarted once.
 const UNASSIGNED_TIMEOUT: Duration = Duration::from_secs(120);
-/// This many server errors take about two minutes, which is longer than a change of the leader.
-const LASTING_FAILURES: u32 = 8;
 
 /// The ACLs that are in effect for the workers.
 #[derive(Clone, Debug)]
@@ -70,62 +71,6 @@ pub struct WorkerState<'a> {
     pub is_marked: &'a dyn Fn(&str) -> bool,
     /// Whether a topic is known not to exist, and a write would not create it.
     pub is_topic_missing: &'a dyn Fn(&str) -> bool,
-}
-
-/// What the operator remembers about a resource between reconciliations.
-#[derive(Debug, Default)]
-pub struct ConnectorMemory {
-    pub attempts: Attempts,
-    /// The properties for which Kafka Connect has rejected the last config.
-    pub invalid_properties: Vec<String>,
-    /// The restarts including those that the status lacks so far.
-    restarts: Option<ConnectorRestarts>,
-    /// The cause of the failure for which a restart is in flight.
-    restart_cause: String,
-    /// Whether the config in flight is the only one that `status.unconfirmedSince` stands for.
-    is_only_unconfirmed: bool,
-    is_confirmed: bool,
-    unassigned_since: Option<Instant>,
-}
-
-impl ConnectorMemory {
-    /// Records whether the connector is reported as unassigned although all workers are healthy.
-    pub fn note_unassigned(&mut self, is_unassigned: bool, now: Instant) {
-        self.unassigned_since = is_unassigned.then(|| self.unassigned_since.unwrap_or(now));
-    }
-
-    /// Records that the decision's action is being sent.
-    pub fn begin(&mut self, decision: &Decision, now: Instant) {
-        let Some((action, intent)) = decision.action else { return };
-        self.attempts.begin(action, intent, now);
-        self.restarts.clone_from(&decision.status.restarts);
-        self.restart_cause.clone_from(&decision.failure_cause);
-        if action.sends_config() {
-            self.is_only_unconfirmed = !decision.had_unconfirmed;
-            self.is_confirmed = false;
-        }
-    }
-
-    /// Records the result of the action in flight.
-    pub fn end(&mut self, result: Result<(), RestError>, now: Instant, time: Timestamp) {
-        let is_definite = result.as_ref().err().is_none_or(RestError::is_definite);
-        let is_ok = result.is_ok();
-
-        match self.attempts.end(result, now) {
-            Some(action) if action.sends_config() => {
-                self.is_confirmed = is_definite && self.is_only_unconfirmed;
-                // The failures of the previous config say nothing about this one.
-                if let Some(restarts) = self.restarts.as_mut().filter(|_| is_ok) {
-                    restarts.consecutive = 0;
-                }
-            }
-            Some(Action::RestartFailed) if is_ok => {
-                let cause = std::mem::take(&mut self.restart_cause);
-                self.restarts = Some(plan::with_restart(self.restarts.as_ref(), cause, time));
-            }
-            _ => {}
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -263,7 +208,8 @@ impl Decider<'_> {
         decision.status.consumer_group.clone_from(&desired.sink_group);
         let is_status_outdated = self.memory.attempts.is_status_outdated(self.now);
         let is_replaced = !is_status_outdated && !decision.had_unconfirmed && self.are_tasks_current(running);
-        decision.status.acls = self.acls_to_record(desired, is_replaced);
+        let reset = self.pending_topics_reset(desired, running).filter(|_| is_replaced);
+        decision.status.acls = self.acls_to_record(desired, is_replaced && reset.is_none());
         if is_status_outdated {
             decision.outcome = self.pending(decision.outcome.clone());
             return;
@@ -284,6 +230,18 @@ impl Decider<'_> {
             let config = if is_admitted { ConfigState::Current } else { ConfigState::Blocked };
             decision.action = self.maintain(config, None, decision);
         }
+        decision.action = decision.action.or_else(|| self.if_due(Action::ResetTopics, reset?));
+    }
+
+    /// A tolerant source keeps the ACLs of its active topics. So before it gives up one of its own, those are
+    /// reset, and only a topic that it writes again counts.
+    fn pending_topics_reset(&self, desired: &DesiredConnector, running: &RunningConnector) -> Option<Intent> {
+        let resource = &self.parsed.resource;
+        let intent = intent(resource.metadata.generation);
+        let is_pending = running.is_tolerant_source()
+            && recorded_acls(resource).difference(&desired.acls).any(Acl::is_topic_write)
+            && !self.memory.attempts.has_succeeded(Action::ResetTopics, intent);
+        is_pending.then_some(intent)
     }
 
     /// A consumer asks the broker to create a missing topic, and fails because it may not.
@@ -304,47 +262,6 @@ impl Decider<'_> {
         running.status.tasks.is_empty()
             || (running.status.connector.state == RunState::Running
                 && self.parsed.resource.spec.state == TargetState::Running)
-    }
-
-    fn current_outcome(
-        &self,
-        desired: &DesiredConnector,
-        running: &RunningConnector,
-        restarts: Option<&ConnectorRestarts>,
-    ) -> Outcome {
-        let mut outcome = self.running_outcome(running);
-        if outcome.state != State::Ready {
-            return outcome;
-        }
-
-        let should_run = self.parsed.resource.spec.state == TargetState::Running;
-        if let Some(restarts) =
-            restarts.filter(|restarts| should_run && !plan::has_recovered(restarts, self.time))
-        {
-            let message = format!("the connector was restarted after this failure: {}", restarts.last_cause);
-            return Outcome::progressing("Recovering", message);
-        }
-
-        // The producer of such a task waits forever, and the task stays `RUNNING`.
-        let missing = desired.required_topics.iter().find(|topic| (self.workers.is_topic_missing)(topic));
-        if let Some(topic) = missing.filter(|_| should_run) {
-            let message = format!("spec.writes: topic {topic} does not exist; create a KafkaTopic for it");
-            return Outcome::degraded("TopicNotFound", message, false);
-        }
-
-        // Without automatic topic creation, a sink waits for a missing topic, and reads its others.
-        let missing = desired.read_topics.iter().find(|topic| (self.workers.is_topic_missing)(topic));
-        if let Some(topic) = missing.filter(|_| should_run) {
-            return Outcome::warning("TopicNotFound", missing_read_topic_message(topic));
-        }
-
-        if let Some(group) = desired.sink_group.as_ref().filter(|_| desired.is_group_inherited) {
-            outcome.message = format!(
-                "{}; to keep its offsets if this resource is created again, set spec.config[{SINK_GROUP}] to {group}",
-                outcome.message
-            );
-        }
-        outcome
     }
 
     /// The connector is missing, or has another config.
@@ -376,48 +293,6 @@ impl Decider<'_> {
         }
     }
 
-    fn sending_outcome(&self, action: Action, intent: Intent, desired: &DesiredConnector) -> Outcome {
-        let attempts = &self.memory.attempts;
-        let (problem, message) = match attempts.error(action, intent) {
-            Some(RestError::Status(400, message)) => ("rejects", message),
-            // That is the response if a plugin's validation throws an exception.
-            Some(RestError::Status(500, message))
-                if attempts.failures(action, intent) >= LASTING_FAILURES =>
-            {
-                ("keeps failing to validate or store", message)
-            }
-            _ => {
-                let message = self.with_last_error("the config is being sent", action, intent);
-                return Outcome::progressing("Applying", message);
-            }
-        };
-
-        let properties = match self.memory.invalid_properties.as_slice() {
-            [] => String::new(),
-            names => format!("[{}]", names.join(", ")),
-        };
-        let cause = self.quote_rejection(message, desired.references);
-        Outcome::degraded(
-            "InvalidConfig",
-            format!("Kafka Connect {problem} spec.config{properties}: {cause}"),
-            false,
-        )
-    }
-
-    /// A validation can only quote what the config refers to. Workers do not log its errors.
-    fn quote_rejection(&self, message: &str, references: References) -> String {
-        let redactor = match references {
-            References::None | References::Known => self.workers.secrets_redactor,
-            References::Unknown => self.workers.redactor,
-        };
-        match redactor.patterns {
-            Some(_) => redactor.quote(message),
-            None => {
-                "its message is withheld, because it could quote a value from a config provider".to_owned()
-            }
-        }
-    }
-
     fn check_sendable(&self, desired: &DesiredConnector) -> Result<(), Outcome> {
         if matches!(self.workers.granted, GrantedAcls::NotAdmitted) {
             return Err(self.acls_pending());
@@ -436,14 +311,6 @@ impl Decider<'_> {
             GrantedAcls::Managed(granted) if !desired.acls.is_subset(granted) => Err(self.acls_pending()),
             _ => Ok(()),
         }
-    }
-
-    fn acls_pending(&self) -> Outcome {
-        let connect = &self.parsed.resource.spec.connect;
-        let message = format!(
-            "waiting for the connector's ACLs; if this lasts, check the conditions of KafkaConnect {connect}"
-        );
-        Outcome::progressing("AclsPending", message)
     }
 
     /// The first action for the existing connector that is due.
@@ -477,34 +344,6 @@ impl Decider<'_> {
             .then_some((action, intent))
     }
 
-    /// The outcome of a spec that is not in effect yet. The resource stays ready if it was, as long as its
-    /// previous config works.
-    fn pending(&self, mut outcome: Outcome) -> Outcome {
-        let Some(running) = self.running() else { return outcome };
-        let current = self.running_outcome(running);
-        if is_degraded(&current) {
-            outcome.message =
-                format!("{}{REASON_SEPARATOR}{}: {}", outcome.message, current.reason, current.message);
-        }
-
-        let status = self.parsed.resource.status.as_ref();
-        let was_ready = status.is_some_and(|status| conditions::is_ready(&status.conditions));
-        while_serving(outcome, was_ready && current.state == State::Ready)
-    }
-
-    fn running_outcome(&self, running: &RunningConnector) -> Outcome {
-        status::outcome(self.parsed.resource.spec.state, &running.status, self.workers.redactor)
-    }
-
-    fn with_last_error(&self, message: &str, action: Action, intent: Intent) -> String {
-        match self.memory.attempts.error(action, intent) {
-            Some(error) => {
-                format!("{message}; the last attempt failed: {}", error.describe(self.workers.redactor))
-            }
-            None => message.to_owned(),
-        }
-    }
-
     /// `is_replaced` tells whether no task can still run with an earlier config.
     fn acls_to_record(&self, desired: &DesiredConnector, is_replaced: bool) -> Vec<String> {
         let recorded = recorded_acls(&self.parsed.resource);
@@ -520,10 +359,6 @@ impl Decider<'_> {
     fn running(&self) -> Option<&RunningConnector> {
         self.workers.listing.as_ref().ok()?.details.get(&self.parsed.resource.connector_name())
     }
-}
-
-fn missing_read_topic_message(topic: &str) -> String {
-    format!("spec.config[topics]: topic {topic} does not exist; create a KafkaTopic for it")
 }
 
 fn intent(parts: impl Hash) -> Intent {

@@ -15,6 +15,7 @@ target=tests/released-objects/${commit:0:12}
 [ ! -e "$target" ] || { echo "$target exists. A release's fixture must not change, so delete it only if it is not committed." >&2; exit 1; }
 
 peers=${OTTLA_PEERS:-$(tests/setup.sh)}
+# shellcheck source=/dev/null
 . "$(kind/tools.sh -e)"
 
 tag=fixture-${commit:0:12}

@@ -47,6 +47,17 @@ workflows() { # without the optional linters, so that the result is the same on 
   "$directory/bin/actionlint" -shellcheck= -pyflakes=
 }
 
+pinned_actions() { # a tag can be moved to other code, and the release job has the signing key
+  local unpinned
+  unpinned=$(git grep -nP 'uses: (?!\./|\S+@[0-9a-f]{40} # v)' -- .github)
+  [ -z "$unpinned" ] || { echo "name these actions as OWNER/NAME@COMMIT # vVERSION:"; echo "$unpinned"; return 1; }
+}
+
+shell_scripts() {
+  git ls-files --cached --others --exclude-standard '*.sh' | grep -vxFf tools/shellcheck-exempt.txt |
+    xargs shellcheck --external-sources
+}
+
 doc() { RUSTDOCFLAGS=$warnings cargo doc --profile "$profile" --locked --workspace --features testing --no-deps --quiet; }
 crds() { "$CARGO_TARGET_DIR/$profile/ottla-operator" crds --check crds charts/ottla/files/crds; }
 crd_compatibility() { "$(tests/setup.sh)/venv/bin/python" tools/crd_compatibility.py; }
@@ -85,7 +96,9 @@ check "Java" tests/conformance/run.sh --check
 check "Java client of make parity" parity_client
 check "license files" license_files
 check "version" tools/version.py
+check "shell scripts" shell_scripts
 check "workflows" workflows
+check "pinned actions" pinned_actions
 check "alerts" alerts
 check "clippy" cargo clippy --profile "$profile" --locked --workspace --all-targets --quiet -- "$warnings"
 [ "$tier" != full ] || check "documentation" doc

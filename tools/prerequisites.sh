@@ -70,6 +70,7 @@ for_lint() { # includes what tests/setup.sh runs
   need_toolchain "Maven $MAVEN_MINIMUM or newer: https://maven.apache.org/install.html" install_maven has_maven
   need_toolchain "Node.js $NODE_MINIMUM or newer, with npm: https://nodejs.org/en/download" install_node has_node
   need "flock" util-linux has flock
+  need "ShellCheck" shellcheck has shellcheck
   has apt-get || has promtool || missing+=("promtool, which is part of Prometheus")
 }
 

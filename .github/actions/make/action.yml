@@ -10,12 +10,12 @@ inputs:
 runs:
   using: composite
   steps:
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@f457c30a868e4760d3a6fcea5f25dc655b8edf39 # v3.2.1
       with:
         micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba
         init-shell: none
     # Cargo recompiles the workspace's own crates, because the checkout is newer than the cache.
-    - uses: actions/cache@v4
+    - uses: actions/cache@55cc8345863c7cc4c66a329aec7e433d2d1c52a9 # v6.1.0
       if: inputs.cache != ''
       with:
         path: |

@@ -211,9 +211,10 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
         let loggers = Arc::clone(&loggers);
         let http = config.http_address(config.authorizer.is_some());
         let is_broker = config.roles.broker;
-        let started = match is_broker {
-            true => node::start_with_loggers(config, loggers).await.map(Node::Broker),
-            false => node::start_controller(config, loggers).await.map(Node::Controller),
+        let started = if is_broker {
+            node::start_with_loggers(config, loggers).await.map(Node::Broker)
+        } else {
+            node::start_controller(config, loggers).await.map(Node::Controller)
         };
 
         match started {

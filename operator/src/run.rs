@@ -292,9 +292,10 @@ async fn controllers(
 fn scopes(namespaces: &[String]) -> Vec<Option<String>> {
     let unique_names: BTreeSet<_> =
         namespaces.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).collect();
-    match unique_names.is_empty() {
-        true => vec![None],
-        false => unique_names.into_iter().map(|name| Some(name.to_owned())).collect(),
+    if unique_names.is_empty() {
+        vec![None]
+    } else {
+        unique_names.into_iter().map(|name| Some(name.to_owned())).collect()
     }
 }
 

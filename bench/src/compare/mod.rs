@@ -255,9 +255,9 @@ impl<'a> Bench<'a> {
         arguments.extend(["--linger".to_owned(), self.options.linger.to_string()]);
         arguments.extend(["--seconds".to_owned(), seconds.to_string()]);
         arguments.extend(["--ramp".to_owned(), (seconds / 5.0).min(3.0).to_string()]);
-        configs
-            .iter()
-            .for_each(|config| arguments.extend(["--topic-config".to_owned(), (*config).to_owned()]));
+        for config in configs.iter() {
+            arguments.extend(["--topic-config".to_owned(), (*config).to_owned()]);
+        }
 
         self.run_load(arguments, topic, rate, seconds + 120.0)
     }

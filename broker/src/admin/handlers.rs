@@ -128,9 +128,10 @@ impl AdminService {
     }
 
     fn is_ready(&self) -> bool {
-        match self.0.node.config.roles.broker {
-            true => self.0.broker.get().is_some_and(|broker| broker.is_ready()),
-            false => self.0.node.controller.watch_leadership().borrow().id.is_some(),
+        if self.0.node.config.roles.broker {
+            self.0.broker.get().is_some_and(|broker| broker.is_ready())
+        } else {
+            self.0.node.controller.watch_leadership().borrow().id.is_some()
         }
     }
 

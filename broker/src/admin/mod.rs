@@ -161,9 +161,10 @@ async fn livez() -> &'static str {
 
 /// A broker is ready when it is unfenced, has recovered its logs, and is not shutting down.
 async fn readyz(State(shared): State<SharedAdmin>) -> Response {
-    match shared.get().is_some_and(|admin| (admin.is_ready)()) {
-        true => "ok\n".into_response(),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response(),
+    if shared.get().is_some_and(|admin| (admin.is_ready)()) {
+        "ok\n".into_response()
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response()
     }
 }
 

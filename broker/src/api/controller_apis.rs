@@ -249,10 +249,15 @@ fn start_handler<R: ControllerApi + Audited>(
 ) -> Result<ControllerFuture<'_>, FatalRequestError> {
     let request = call.decode::<R>(body)?;
     Ok(Box::pin(async move {
-        let audit = (sender == Sender::Client).then(|| PendingAudit::begin(node, &call.context, &request));
-        let (mut response, handler_time) =
-            timed(pin!(R::handle_on_controller(node, &call.context, request))).await;
-        audit.into_iter().for_each(|audit| audit.finish(&response));
+        let (mut response, handler_time) = {
+            let context = &call.context;
+            let audit = (sender == Sender::Client).then(|| PendingAudit::begin(node, context, &request));
+            let (response, time) = timed(pin!(R::handle_on_controller(node, context, request))).await;
+            if let Some(audit) = audit {
+                audit.finish(&response);
+            }
+            (response, time)
+        };
 
         let throttle_ms = call.context.throttle_time(&node.quotas, handler_time);
         if let Some(time) = R::throttle_time(&mut response) {

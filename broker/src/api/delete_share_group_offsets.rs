@@ -36,9 +36,12 @@ async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> 
     }
 
     let image = broker.image();
-    let find = |name: &Str| match broker.allows(context, Operation::Read, Resource::Topic(name)) {
-        true => image.topics.by_name(name).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicOrPartition),
-        false => Err(ErrorCode::TopicAuthorizationFailed),
+    let find = |name: &Str| {
+        if broker.allows(context, Operation::Read, Resource::Topic(name)) {
+            image.topics.by_name(name).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicOrPartition)
+        } else {
+            Err(ErrorCode::TopicAuthorizationFailed)
+        }
     };
     let topics: Vec<_> =
         request.topics.into_iter().map(|topic| (find(&topic.topic_name), topic.topic_name)).collect();

@@ -92,9 +92,12 @@ fn remove_unauthorized(
 
     let allows = |operation: Operation, name: &str| node.allows(context, operation, Resource::Topic(name));
     // Only a principal that may describe a topic learns that it does not exist.
-    let code = |name: &str| match image.topics.by_name(name).is_none() && allows(Operation::Describe, name) {
-        true => ErrorCode::UnknownTopicOrPartition,
-        false => ErrorCode::TopicAuthorizationFailed,
+    let code = |name: &str| {
+        if image.topics.by_name(name).is_none() && allows(Operation::Describe, name) {
+            ErrorCode::UnknownTopicOrPartition
+        } else {
+            ErrorCode::TopicAuthorizationFailed
+        }
     };
 
     let mut forbidden = Vec::new();

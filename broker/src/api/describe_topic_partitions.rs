@@ -37,11 +37,10 @@ pub async fn handle(
     }
 
     let page = Page { broker, context, image: &image, remaining: usize::try_from(limit).unwrap_or(1) };
-    let names: BTreeSet<Str> = match request.topics.is_empty() {
-        true => image.topics.from_name(&from_topic).map(|topic| topic.name.clone()).collect(),
-        false => {
-            request.topics.into_iter().map(|topic| topic.name).filter(|name| *name >= from_topic).collect()
-        }
+    let names: BTreeSet<Str> = if request.topics.is_empty() {
+        image.topics.from_name(&from_topic).map(|topic| topic.name.clone()).collect()
+    } else {
+        request.topics.into_iter().map(|topic| topic.name).filter(|name| *name >= from_topic).collect()
     };
     page.fill(names, &from_topic, from_partition)
 }

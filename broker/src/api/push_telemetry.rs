@@ -77,9 +77,10 @@ fn validate_push(
     instances.on_push(&context.connection_state, subscription, request.terminating, now)?;
 
     let codec = Compression::try_from(request.compression_type.cast_unsigned()).ok();
-    let codec = match request.subscription_id == subscription.id() {
-        true => codec.ok_or(ErrorCode::UnsupportedCompressionType),
-        false => Err(ErrorCode::UnknownSubscriptionId),
+    let codec = if request.subscription_id == subscription.id() {
+        codec.ok_or(ErrorCode::UnsupportedCompressionType)
+    } else {
+        Err(ErrorCode::UnknownSubscriptionId)
     };
     codec.inspect_err(|_| instances.reset_throttle(&context.connection_state, subscription, now))
 }

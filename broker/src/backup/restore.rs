@@ -108,7 +108,9 @@ impl BackupService {
         let enforcement = self.acl_enforcement(&access.config());
         let allows_split = request.point.allows_partial || self.setup.is_drill;
         warnings.extend(repository.check_imported_point(catalog.id(), enforcement, allows_split).await?);
-        warnings.iter().for_each(|warning| warn!("{warning}"));
+        for warning in warnings.iter() {
+            warn!("{warning}");
+        }
 
         let source = repository.cluster_id();
         let recovery = repository.recovery(&catalog, self.setup.allows_revoked).await?;

@@ -102,7 +102,9 @@ impl BackupSetup {
     ) -> Result<BackupLocation, BackupError> {
         let properties = memory::with_upload_buffer(properties.0.clone(), memory::plan().backup_upload_bytes);
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
-        warnings.iter().for_each(|warning| warn!("{warning}"));
+        for warning in warnings.iter() {
+            warn!("{warning}");
+        }
 
         if self.runtime.is_none() {
             let mut builder = Builder::new_multi_thread();

@@ -68,9 +68,10 @@ impl BackupService {
 
     /// Returns once the question is settled.
     async fn check_name(&self, name: &str, published: &mut PublishedHold) -> Result<(), BackupError> {
-        let hold = match self.is_enabled() && !self.setup.starts_empty {
-            true => self.look_for_backup(name, published).await?,
-            false => None,
+        let hold = if self.is_enabled() && !self.setup.starts_empty {
+            self.look_for_backup(name, published).await?
+        } else {
+            None
         };
 
         if hold.is_some() {

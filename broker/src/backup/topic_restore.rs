@@ -59,7 +59,9 @@ impl BackupService {
 
         let mut groups = self.commit_offsets(name, offsets, &mut warnings).await;
         groups.extend(self.reset_share_offsets(share_offsets, &mut warnings).await);
-        warnings.iter().for_each(|warning| warn!(topic = name, "{warning}"));
+        for warning in warnings.iter() {
+            warn!(topic = name, "{warning}");
+        }
         Ok(TopicRestored {
             point: plan.point.time,
             bytes: plan.bytes(),

@@ -139,9 +139,10 @@ impl FreshMetadata {
         let partitions = vec![PartitionData::default()];
         let topics = vec![TopicData { topic_name, partitions, ..Default::default() }];
         let request = DescribeQuorumRequest { topics, ..Default::default() };
-        match self.controller.is_active() {
-            true => Some(self.controller.describe_quorum(request).await),
-            false => channel.call_remote(|_| request).await.ok(),
+        if self.controller.is_active() {
+            Some(self.controller.describe_quorum(request).await)
+        } else {
+            channel.call_remote(|_| request).await.ok()
         }
     }
 

@@ -342,7 +342,9 @@ fn idle_partitions_are_rechecked_in_round_robin_batches() {
             SessionReader { isolation: Isolation::LogEnd, follower: None, is_valid: true, acl_version };
         session.set_reader(reader, Millis(now), 10);
         let (_, targets) = session.targets(Isolation::LogEnd, |_| Err(ErrorCode::UnknownTopicId));
-        targets.iter().for_each(|target| session.set_idle(&target.params.key));
+        for target in targets.iter() {
+            session.set_idle(&target.params.key);
+        }
         Vec::from_iter(targets.iter().map(|target| target.params.key.partition))
     };
 

@@ -52,7 +52,9 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle, replicas: 
     let watch = async {
         loop {
             tokio::time::sleep(STALL_TICK).await;
-            directories.iter().for_each(|directory| tick(&broker, directory));
+            for directory in directories.iter() {
+                tick(&broker, directory);
+            }
             if directories.iter().any(|dir| dir.stall_detector().state() >= DiskState::Slow) {
                 // If the blocked worker was the last to poll the sockets, no other does until it is woken.
                 workers.spawn(async {});

@@ -43,9 +43,10 @@ pub(super) fn registration(
 fn previous_epoch(directories: &[Arc<LogDirectory>]) -> Result<i64, LogError> {
     let mut epochs = Vec::new();
     for directory in directories {
-        let marker = match directory.is_offline() {
-            true => None,
-            false => CleanShutdown::read(&**directory.disk(), directory.path())?,
+        let marker = if directory.is_offline() {
+            None
+        } else {
+            CleanShutdown::read(&**directory.disk(), directory.path())?
         };
         epochs.push(marker.map_or(-1, |marker| marker.broker_epoch));
     }

@@ -274,7 +274,9 @@ fn open_storage(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, St
     let failures = Arc::new(Notify::new());
     let paths: Vec<_> = locked_dirs.all.iter().map(|entry| entry.path.clone()).collect();
     let file_systems = FileSystem::for_directories(disk, &paths, config.log.disk_reserve_bytes);
-    file_systems.iter().for_each(|file_system| file_system.check_space_at_startup());
+    for file_system in file_systems.iter() {
+        file_system.check_space_at_startup();
+    }
 
     let readable = locked_dirs.all.iter().zip(&file_systems);
     let for_data = readable.filter(|(entry, _)| config.log_dirs.contains(&entry.path));

@@ -160,7 +160,9 @@ async fn start_broker(
 
     let member = Membership { context, channel, lifecycle };
     let broker = assemble(&identity, loaded, member, (tiering.as_ref(), backup), &tasks, stopping);
-    file_systems.iter().for_each(|file_system| file_system.check_space());
+    for file_system in file_systems.iter() {
+        file_system.check_space();
+    }
     let node = Node {
         broker,
         server,

@@ -249,9 +249,10 @@ impl FetchLoop {
 
         self.fetcher.set_broker_epoch(broker_epoch);
         let partitions = &self.partitions;
-        match partitions.context().quotas.follower.is_exceeded(now) {
-            true => self.fetcher.throttle(|name| is_throttled(partitions, name)),
-            false => self.fetcher.unthrottle(),
+        if partitions.context().quotas.follower.is_exceeded(now) {
+            self.fetcher.throttle(|name| is_throttled(partitions, name));
+        } else {
+            self.fetcher.unthrottle();
         }
 
         match self.fetcher.step(now) {

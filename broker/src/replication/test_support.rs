@@ -172,7 +172,9 @@ pub(crate) fn run_without_truncations(
     for command in truncations {
         let mut position =
             partitions.get(&command.name).and_then(|partition| partition.follower_position(now).ok());
-        position.iter_mut().for_each(|position| position.last_epoch = LeaderEpoch::NONE);
+        for position in position.iter_mut() {
+            position.last_epoch = LeaderEpoch::NONE;
+        }
         results.push((command, position));
     }
     FetchPositions::DeferredApplied(results)

@@ -112,9 +112,10 @@ impl HostedSharePartition {
         deliveries: i16,
         settings: &DeliverySettings,
     ) -> Vec<(Str, Option<Bytes>)> {
-        let message = match deliveries >= settings.delivery_count_limit {
-            true => "Offset delivery count exceeded the threshold.",
-            false => "Offset rejected by client.",
+        let message = if deliveries >= settings.delivery_count_limit {
+            "Offset delivery count exceeded the threshold."
+        } else {
+            "Offset rejected by client."
         };
         let values = [
             self.topic().to_string(),

@@ -139,7 +139,9 @@ impl SharePartitionManager {
     /// Closes all sessions, when the broker stops or share groups are disabled.
     pub fn close_all(&self) {
         let all: Vec<_> = self.sessions.all.lock().values().cloned().collect();
-        all.iter().for_each(|session| self.close(session));
+        for session in all.iter() {
+            self.close(session);
+        }
     }
 
     /// Ends a session, and releases its records.

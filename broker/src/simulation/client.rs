@@ -411,9 +411,10 @@ impl SimulatedCluster {
                 continue;
             }
 
-            let polled = match lost {
-                true => Poll::Ready(Err(ProduceError::NotLeader)),
-                false => pending.future.as_mut().poll(&mut Context::from_waker(Waker::noop())),
+            let polled = if lost {
+                Poll::Ready(Err(ProduceError::NotLeader))
+            } else {
+                pending.future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
             };
             let Poll::Ready(outcome) = polled else {
                 next += 1;

@@ -302,7 +302,9 @@ impl SimulatedCluster {
         self.checker.record_data_loss(id, |partition| affected.contains(partition));
 
         let settings = self.settings;
-        replaced.iter().for_each(|disk_index| self.nodes[node_index].replace_disk(&settings, *disk_index));
+        for disk_index in replaced.iter() {
+            self.nodes[node_index].replace_disk(&settings, *disk_index);
+        }
         self.nodes[node_index].restart_at = self.now + downtime_ms;
     }
 

@@ -260,9 +260,10 @@ impl Node {
             let file_system = FileSystem::new(Arc::clone(&disk), &log_disk.path, Some(0));
             let path = log_disk.path.clone();
             let failures = Arc::clone(&failures);
-            match log_disk.is_broken() {
-                true => LogDirectory::failed(path, disk, file_system, failures),
-                false => LogDirectory::new(path, log_disk.id, disk, file_system, failures),
+            if log_disk.is_broken() {
+                LogDirectory::failed(path, disk, file_system, failures)
+            } else {
+                LogDirectory::new(path, log_disk.id, disk, file_system, failures)
             }
         };
         self.disks.iter().map(open).collect()

@@ -20,9 +20,10 @@ impl SimulatedCluster {
             return Ok(());
         }
 
-        let (name, partition_index) = match self.rng.one_in(4) {
-            true => (OFFSETS_TOPIC, 0),
-            false => (TOPIC, i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap()),
+        let (name, partition_index) = if self.rng.one_in(4) {
+            (OFFSETS_TOPIC, 0)
+        } else {
+            (TOPIC, i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap())
         };
         let replicas = (!self.rng.one_in(5)).then(|| self.random_replicas());
         self.request_reassignment(name, partition_index, replicas)

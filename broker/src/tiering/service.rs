@@ -245,9 +245,9 @@ impl TieredStorage {
     ) -> Result<(), TaskError> {
         let mut batch = BatchBuilder::new(0);
         let timestamp = self.environment.now().0;
-        values
-            .into_iter()
-            .for_each(|value| batch.push(Record { timestamp, value: Some(value), ..Record::default() }));
+        for value in values {
+            batch.push(Record { timestamp, value: Some(value), ..Record::default() });
+        }
         self.environment.append(state_partition, batch.build()).await
     }
 

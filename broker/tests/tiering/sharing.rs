@@ -82,7 +82,9 @@ async fn a_new_store_waits_for_a_broker_that_is_down_and_then_remembers_its_proo
 #[tokio::test(flavor = "multi_thread")]
 async fn all_brokers_can_move_to_another_store_while_nothing_is_uploaded() {
     let [old, new, first, second] = [(); 4].map(|()| DirectoryBackend::new());
-    [&first, &second].iter().for_each(|store| store.link_to(&old));
+    for store in [&first, &second].iter() {
+        store.link_to(&old);
+    }
     let pair = start_pair(&first, &second).await;
     until_state(&pair.controller, StoreState::Ready).await;
     until_state(&pair.broker, StoreState::Ready).await;
@@ -130,7 +132,9 @@ fn expire_probe(store: &DirectoryBackend) {
     claims.sort();
 
     std::fs::rename(claims.pop().unwrap(), directory.join("00000000000000001000")).unwrap();
-    claims.iter().for_each(|claim| std::fs::remove_file(claim).unwrap());
+    for claim in claims.iter() {
+        std::fs::remove_file(claim).unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,7 +62,9 @@ impl BackupLocation {
             }
         }
 
-        backups.iter_mut().for_each(|backup| backup.is_superseded = parents.contains(&backup.cluster_id));
+        for backup in backups.iter_mut() {
+            backup.is_superseded = parents.contains(&backup.cluster_id);
+        }
         Ok(backups)
     }
 

@@ -177,7 +177,9 @@ impl<'a> Field<'a> {
 
     /// Reports each of these descendants as dropped.
     pub fn report_all_dropped(&self, paths: &[&str], message: &str) {
-        paths.iter().for_each(|path| self.at(path).report_dropped(message));
+        for path in paths.iter() {
+            self.at(path).report_dropped(message);
+        }
     }
 
     /// If the field is set, reports an error that `--allow-drop` can waive.

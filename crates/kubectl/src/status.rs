@@ -65,7 +65,9 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     print_tiered_storage(cluster);
     print_backup(cluster);
     cluster.status.restore.iter().for_each(print_restore);
-    why::warnings(cluster, &dependents).iter().for_each(|warning| print_line(format!("Warning: {warning}")));
+    for warning in why::warnings(cluster, &dependents).iter() {
+        print_line(format!("Warning: {warning}"));
+    }
     Ok(())
 }
 

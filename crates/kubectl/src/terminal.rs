@@ -11,9 +11,10 @@ use ottla_convert::{MAX_INPUT_BYTES, decode_text};
 /// inject escape sequences.
 pub fn try_print_line(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    match out.is_terminal() {
-        true => writeln!(out, "{}", escape_control_characters(line)),
-        false => writeln!(out, "{line}"),
+    if out.is_terminal() {
+        writeln!(out, "{}", escape_control_characters(line))
+    } else {
+        writeln!(out, "{line}")
     }
 }
 
@@ -55,9 +56,10 @@ pub fn is_standard_input(path: &Path) -> bool {
 /// The text of a file or of standard input, in UTF-8 or UTF-16.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {
     let failure = || format!("failed to read {}", path.display());
-    let source: Box<dyn Read> = match is_standard_input(path) {
-        true => Box::new(io::stdin()),
-        false => Box::new(File::open(path).with_context(failure)?),
+    let source: Box<dyn Read> = if is_standard_input(path) {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path).with_context(failure)?)
     };
 
     // One byte past the limit, so that an oversized input is rejected.

@@ -51,7 +51,9 @@ impl LeaderEpochCache {
         let saved_entries = read.unwrap_or_default();
         let mut epochs =
             Self { path, disk, entries: Arc::default(), saved_entries: saved_entries.clone(), staged: false };
-        saved_entries.into_iter().for_each(|entry| epochs.assign(entry.epoch, entry.start));
+        for entry in saved_entries {
+            epochs.assign(entry.epoch, entry.start);
+        }
         Ok(epochs)
     }
 
@@ -243,7 +245,9 @@ mod tests {
 
     fn epochs(dir: &Path, starts: &[(i32, i64)]) -> LeaderEpochCache {
         let mut epochs = LeaderEpochCache::open(Arc::new(StdDisk), dir).unwrap();
-        starts.iter().for_each(|(epoch, start)| epochs.assign(LeaderEpoch(*epoch), Offset(*start)));
+        for (epoch, start) in starts.iter() {
+            epochs.assign(LeaderEpoch(*epoch), Offset(*start));
+        }
         epochs
     }
 

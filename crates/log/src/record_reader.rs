@@ -124,7 +124,9 @@ mod tests {
 
     fn batch(codec: Compression, records: &[Record]) -> Batch {
         let mut builder = BatchBuilder::new(7);
-        records.iter().for_each(|record| builder.push(record.clone()));
+        for record in records.iter() {
+            builder.push(record.clone());
+        }
         let compress = |body: &[u8]| compression::compress(codec, CompressionLevels::default(), body);
         Batch::parse(&builder.build_with(codec, compress).unwrap()).unwrap()
     }

@@ -42,8 +42,9 @@ pub fn aborted_transactions(index: &[u8]) -> Option<Vec<AbortedTxn>> {
     let mut all: Vec<_> = index.chunks(txn::ENTRY_LEN).map(txn::decode).collect::<Option<_>>()?;
     // An Apache Kafka follower can record a last stable offset beyond the marker: the start of a later
     // transaction.
-    all.iter_mut()
-        .for_each(|txn| txn.last_stable_offset = txn.last_stable_offset.min(txn.last_offset.plus(1)));
+    for txn in all.iter_mut() {
+        txn.last_stable_offset = txn.last_stable_offset.min(txn.last_offset.plus(1));
+    }
     let is_sane = |txn: &AbortedTxn| (Offset::ZERO..=txn.last_offset).contains(&txn.first_offset);
     (all.iter().all(is_sane) && all.is_sorted_by_key(|txn| txn.last_offset)).then_some(all)
 }

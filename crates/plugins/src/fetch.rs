@@ -111,9 +111,10 @@ fn classify(error: reqwest::Error) -> Problem {
     messages.retain(|message| !message.starts_with("client error"));
     messages.dedup();
 
-    match error.is_redirect() || error.is_builder() {
-        true => Problem::Redirect(messages.join(": ")),
-        false => Problem::Transport(messages.join(": ")),
+    if error.is_redirect() || error.is_builder() {
+        Problem::Redirect(messages.join(": "))
+    } else {
+        Problem::Transport(messages.join(": "))
     }
 }
 

@@ -160,9 +160,10 @@ impl<'a> Output<'a> {
 
     fn count_entry(&mut self) -> Result<(), Problem> {
         self.entries += 1;
-        match self.entries > self.limits.entries {
-            true => Err(Problem::TooManyEntries(self.limits.entries)),
-            false => Ok(()),
+        if self.entries > self.limits.entries {
+            Err(Problem::TooManyEntries(self.limits.entries))
+        } else {
+            Ok(())
         }
     }
 

@@ -51,9 +51,9 @@ fn cycle_among_children(parent: &Path, directory: &Path, prefix: &str) -> io::Re
 fn find_cycle(mut uses: BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     while let Some(leaf) = uses.iter().find(|(_, used)| used.is_empty()).map(|(name, _)| name.clone()) {
         uses.remove(&leaf);
-        uses.values_mut().for_each(|used| {
+        for used in uses.values_mut() {
             used.remove(&leaf);
-        });
+        }
     }
 
     let mut path = vec![uses.keys().next()?.clone()];

@@ -18,7 +18,9 @@ impl Trace {
     /// Records an event. `line` is called only if the trace is printed.
     pub fn record(&mut self, at: i64, numbers: &[i64], line: impl FnOnce() -> String) {
         self.mix(at);
-        numbers.iter().for_each(|number| self.mix(*number));
+        for number in numbers.iter() {
+            self.mix(*number);
+        }
         if self.print_events {
             println!("{at:>7} {}", line());
         }

@@ -74,7 +74,9 @@ impl Properties {
 
     /// Sets a key if there is a value.
     pub fn set_if_some(&mut self, key: &str, value: Option<impl ToString>) {
-        value.into_iter().for_each(|value| self.set(key, value));
+        if let Some(value) = value {
+            self.set(key, value);
+        }
     }
 
     /// Returns a value without trimming it.

@@ -26,7 +26,9 @@ pub fn by_group(mut reports: Vec<OffsetsReport>) -> Option<BTreeMap<String, i64>
 
     let has_committed =
         |group: &CommittedOffsets| group.offsets.values().flatten().any(|(_, offset)| *offset >= 0);
-    reports.iter_mut().for_each(|report| report.groups.retain(has_committed));
+    for report in reports.iter_mut() {
+        report.groups.retain(has_committed);
+    }
     Some(all_lags(reports).into_iter().map(|group| (group.name, group.lag)).collect())
 }
 

@@ -318,12 +318,11 @@ fn collect_results(
     results: impl Iterator<Item = Result<(), KafkaError>>,
 ) -> Result<ChangeResults, KafkaError> {
     let results: ChangeResults = results.collect();
-    match results.len() == count {
-        true => Ok(results),
-        false => {
-            Err(CallError::Protocol("the number of results does not match the number of requested changes")
-                .into())
-        }
+    if results.len() == count {
+        Ok(results)
+    } else {
+        Err(CallError::Protocol("the number of results does not match the number of requested changes")
+            .into())
     }
 }
 

@@ -99,7 +99,9 @@ fn record(history: &History) -> Vec<Value> {
     let mut recorder = Recorder::default();
     let steps = [None].into_iter().chain(history.steps.iter().map(Some));
     let record_step = |step: Option<&Step>| {
-        step.into_iter().for_each(|step| driver.run_step(*step).unwrap());
+        if let Some(step) = step {
+            driver.run_step(*step).unwrap();
+        }
         // A resource that was still terminating has to be applied again.
         for _ in 0..2 {
             driver.apply();

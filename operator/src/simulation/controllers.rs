@@ -30,7 +30,9 @@ impl World {
         if has_orphans {
             let orphans: Vec<_> =
                 self.kube.all().filter(|object| has_absent_owner(self, object)).cloned().collect();
-            orphans.iter().for_each(|orphan| drop(self.kube.delete(&orphan.key, Kubernetes)));
+            for orphan in orphans.iter() {
+                drop(self.kube.delete(&orphan.key, Kubernetes));
+            }
         }
 
         for namespace in namespaces {

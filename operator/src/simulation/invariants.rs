@@ -163,15 +163,14 @@ impl World {
             self.invariants.certificates.entry(name.clone()).or_default().insert(issued.to_owned());
         }
 
-        let (value, may_change) = match name.ends_with("-ca") {
-            true => {
-                let is_rotated = self.invariants.has_rotated_ca && *name == names::cluster_ca_secret(CLUSTER);
-                (CertificateAuthority::read(&secret).map(|ca| ca.current.key), is_rotated)
-            }
-            false => (
+        let (value, may_change) = if name.ends_with("-ca") {
+            let is_rotated = self.invariants.has_rotated_ca && *name == names::cluster_ca_secret(CLUSTER);
+            (CertificateAuthority::read(&secret).map(|ca| ca.current.key), is_rotated)
+        } else {
+            (
                 certificates::text(&secret, "password").map(str::to_owned),
                 self.invariants.deleted_users.contains(name),
-            ),
+            )
         };
 
         let Some(value) = value else { return };

@@ -170,7 +170,9 @@ impl World {
         if let Some(secret) = secret {
             sandbox.syncs_at = self.now + SYNC_INTERVAL;
             node.store_key = store_key;
-            secret.into_iter().for_each(|secret| node.load(secret));
+            if let Some(secret) = secret {
+                node.load(secret);
+            }
         }
 
         node.stopping_since = sandbox.stops_at.filter(|at| self.now >= *at);

@@ -211,8 +211,12 @@ fn a_deleted_namespace_revokes_access_and_keeps_data_even_with_one_topic() {
 #[test]
 fn deleting_all_topics_of_one_namespace_needs_confirmation() {
     simulate(0, |driver| {
-        TEAM_TOPICS.iter().for_each(|name| driver.remove(&tenant_resource(TOPICS, "red", name)));
-        TOPIC_NAMES.iter().for_each(|name| driver.remove(&key(TOPICS, name)));
+        for name in TEAM_TOPICS.iter() {
+            driver.remove(&tenant_resource(TOPICS, "red", name));
+        }
+        for name in TOPIC_NAMES.iter() {
+            driver.remove(&key(TOPICS, name));
+        }
         driver.await_topics("red", 3)?;
         let world = driver.harness.world.lock();
         let is_blocked =
@@ -267,10 +271,12 @@ fn unauthorized_resources_change_nothing_even_when_they_are_deleted() {
             .map(|(namespace, name)| Key::new(USERS, namespace, name));
         let topics = [("green", "orders"), ("red", "blue.a")]
             .map(|(namespace, name)| Key::new(TOPICS, namespace, name));
-        unauthorized_users
-            .iter()
-            .for_each(|key| driver.apply_resource(key, "KafkaUser", user("scram-sha-512", &json!([]))));
-        topics.iter().for_each(|key| driver.apply_resource(key, "KafkaTopic", json!({"partitions": 9})));
+        for key in unauthorized_users.iter() {
+            driver.apply_resource(key, "KafkaUser", user("scram-sha-512", &json!([])));
+        }
+        for key in topics.iter() {
+            driver.apply_resource(key, "KafkaTopic", json!({"partitions": 9}));
+        }
 
         for key in unauthorized_users.iter().chain(&topics) {
             driver.await_reason_of(key, "NotPermitted")?;

@@ -43,9 +43,10 @@ impl CertificateExpiries {
     pub fn set_users(&self, namespace: &str, cluster: &str, expiries: Expiries) {
         let mut users = self.users.lock();
         let cluster_labels = labels(namespace, cluster);
-        match expiries.is_empty() {
-            true => users.remove(&cluster_labels),
-            false => users.insert(cluster_labels, expiries),
+        if expiries.is_empty() {
+            users.remove(&cluster_labels)
+        } else {
+            users.insert(cluster_labels, expiries)
         };
     }
 

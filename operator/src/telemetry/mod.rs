@@ -309,9 +309,10 @@ pub async fn serve(
 }
 
 async fn readyz(State(health): State<Health>) -> (StatusCode, &'static str) {
-    match health.caches_synced.load(Ordering::Acquire) {
-        true => (StatusCode::OK, "ok\n"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "waiting for the initial sync of Kubernetes resources\n"),
+    if health.caches_synced.load(Ordering::Acquire) {
+        (StatusCode::OK, "ok\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "waiting for the initial sync of Kubernetes resources\n")
     }
 }
 

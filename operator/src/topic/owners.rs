@@ -103,9 +103,10 @@ fn to_candidate<'a>(
 
 /// All resources of the topic get the same message.
 fn conflict_rejection(resources: &TopicResources<'_>, problem: &NoOwner) -> SpecRejection {
-    let value = match resources.others.is_empty() {
-        true => &*resources.owner.name,
-        false => "its own name (NAMESPACE/NAME in a tenant's namespace)",
+    let value = if resources.others.is_empty() {
+        &*resources.owner.name
+    } else {
+        "its own name (NAMESPACE/NAME in a tenant's namespace)"
     };
     SpecRejection {
         reason: CONFLICT,

@@ -131,7 +131,9 @@ pub async fn revoke_pending(
         let entries: Vec<_> =
             to_revoke.iter().map(|(user, _, entry, current)| (*user, *entry, *current)).collect();
         revoke(input, &entries, context).await?;
-        to_revoke.into_iter().for_each(|(user, cached, ..)| cached.revocation_checked = Some(version(user)));
+        for (user, cached, ..) in to_revoke {
+            cached.revocation_checked = Some(version(user));
+        }
     }
 
     Ok(due.iter().any(|(user, cached)| is_pending(user, cached)).then_some(REQUEUE_DELAY))

@@ -322,7 +322,9 @@ pub fn metadata(topics: &[(&str, &[&[i32]])]) -> MetadataImage {
     let version =
         FeatureLevelRecord { name: "metadata.version".into(), feature_level: 27, ..Default::default() };
     fixture.image.apply(&version.into()).unwrap();
-    topics.iter().for_each(|(name, partitions)| fixture.topic(name, partitions));
+    for (name, partitions) in topics.iter() {
+        fixture.topic(name, partitions);
+    }
     fixture.image
 }
 

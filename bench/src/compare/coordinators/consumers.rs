@@ -74,9 +74,9 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Measurements> {
     for (group, client) in (0..GROUPS).zip((0..CLIENTS).cycle()) {
         let name = Str::from(format!("small-{group}"));
         let members = clients.get_mut(client);
-        members.into_iter().for_each(|client_members| {
+        if let Some(client_members) = members {
             (0..GROUP_MEMBERS).for_each(|index| client_members.join(&name, group * GROUP_MEMBERS + index));
-        });
+        }
     }
 
     let label = format!("{GROUPS} groups of {GROUP_MEMBERS}");

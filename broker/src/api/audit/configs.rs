@@ -82,9 +82,12 @@ impl Audited for AlterClientQuotasRequest {
         for entry in &self.entries {
             let parts = entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref()));
             let name = entity_name(parts);
-            let changes = entry.ops.iter().map(|change| match change.remove {
-                true => format!("delete {}", change.key),
-                false => format!("set {}={}", change.key, change.value),
+            let changes = entry.ops.iter().map(|change| {
+                if change.remove {
+                    format!("delete {}", change.key)
+                } else {
+                    format!("set {}={}", change.key, change.value)
+                }
             });
             log.changes("Quota", &name, changes, results.of(&name));
         }

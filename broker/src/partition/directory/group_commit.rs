@@ -196,7 +196,9 @@ impl LogDirectory {
     fn flush_all(&self, round: &[FlushRequest], syncfs: Option<&dyn DiskTree>, now: TimestampMs) {
         let partitions: Vec<_> = round.iter().map(|request| &request.partition).collect();
         // From here on, an append requests a new flush in the next round.
-        partitions.iter().for_each(|partition| partition.clear_flush_request());
+        for partition in partitions.iter() {
+            partition.clear_flush_request();
+        }
 
         let individual = match syncfs {
             Some(syncfs) => {

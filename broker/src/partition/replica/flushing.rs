@@ -61,9 +61,10 @@ impl Partition {
         }
 
         let directory = self.directory();
-        match self.leadership_state.leadership().durable_acks {
-            true => directory.flush_soon(Arc::clone(self)),
-            false => directory.queue_write_back(Arc::clone(self)),
+        if self.leadership_state.leadership().durable_acks {
+            directory.flush_soon(Arc::clone(self));
+        } else {
+            directory.queue_write_back(Arc::clone(self));
         }
     }
 

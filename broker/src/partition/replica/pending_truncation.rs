@@ -108,7 +108,9 @@ mod tests {
         let pending = PendingTruncation::default();
         assert!(!pending.is_future_log_stale());
 
-        [7, 3, 5].into_iter().for_each(|end| pending.record_end(Offset(end)));
+        for end in [7, 3, 5] {
+            pending.record_end(Offset(end));
+        }
         assert!(pending.is_future_log_stale());
         assert_eq!(pending.take_lowest_end(), Offset(3));
 

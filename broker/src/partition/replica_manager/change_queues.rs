@@ -203,7 +203,9 @@ impl ReplicaManager {
             }
 
             renamed.dedup_by(|a, b| Arc::ptr_eq(a, b));
-            renamed.iter().for_each(|directory| directory.sync_entries());
+            for directory in renamed.iter() {
+                directory.sync_entries();
+            }
             self.changes.state.lock().finished.extend(outcomes);
         }
     }

@@ -169,9 +169,9 @@ impl ReplicaManager {
             let mut outdated = CheckpointKind::ALL.into_iter().filter(is_outdated);
 
             if outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
-                in_directory
-                    .iter()
-                    .for_each(|(partition, count)| partition.mark_truncations_checkpointed(*count));
+                for (partition, count) in in_directory.iter() {
+                    partition.mark_truncations_checkpointed(*count);
+                }
             } else {
                 needs_truncation_retry.store(true, Ordering::Release);
                 succeeded = false;
@@ -201,7 +201,9 @@ impl ReplicaManager {
         let truncated: Vec<_> = all.iter().filter(is_truncated).collect();
 
         if !truncated.is_empty() {
-            truncated.iter().for_each(|partition| partition.record_recovery_truncation());
+            for partition in truncated.iter() {
+                partition.record_recovery_truncation();
+            }
             self.checkpoint_truncations();
         }
     }

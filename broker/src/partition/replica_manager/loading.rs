@@ -186,7 +186,9 @@ fn plan_load_jobs(
                 // With no directory offline, the disk was replaced. The copy of an unfinished move must then
                 // become a stray, or it would block creating the replica after another one is elected.
                 if directories.iter().any(|directory| directory.is_offline()) {
-                    scans.iter_mut().for_each(|scan| scan.preserve_future_dirs(&name));
+                    for scan in scans.iter_mut() {
+                        scan.preserve_future_dirs(&name);
+                    }
                 }
                 continue;
             };
@@ -306,16 +308,17 @@ impl LoadJob {
         let CheckpointedState { open_options: options, high_watermark } = checkpointed.unwrap_or_default();
         let config = topic.log.clone();
 
-        let opened = match is_new {
-            true => partition_dir::create(&directory, &name, topic_id, topic.log, restored_range, now),
-            false => partition_dir::open(
+        let opened = if is_new {
+            partition_dir::create(&directory, &name, topic_id, topic.log, restored_range, now)
+        } else {
+            partition_dir::open(
                 &directory,
                 &name,
                 topic_id,
                 topic.log,
                 LogOpenOptions { restored_range, ..options },
                 now,
-            ),
+            )
         };
 
         match opened {

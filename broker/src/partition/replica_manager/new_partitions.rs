@@ -44,7 +44,9 @@ impl ReplicaManager {
     pub(crate) fn sync_new_partitions(&self, directory: &LogDirectory) {
         let new = self.new_partitions.unsynced.lock().remove(directory.path()).unwrap_or_default();
         if new.len() <= MAX_EAGER_SYNCS {
-            new.iter().for_each(|partition| sync(&partition.directory(), partition));
+            for partition in new.iter() {
+                sync(&partition.directory(), partition);
+            }
         }
     }
 }

@@ -8,7 +8,9 @@ use crate::partition::due::PeriodicTask;
 /// The partitions that `task` would visit now.
 fn due(fixture: &Fixture, task: PeriodicTask) -> Vec<i32> {
     let due: Vec<_> = fixture.partitions.context().due_work.take(task).collect();
-    due.iter().for_each(|partition| partition.mark_due(task));
+    for partition in due.iter() {
+        partition.mark_due(task);
+    }
     due.iter().map(|partition| partition.name().partition).collect()
 }
 

@@ -115,7 +115,9 @@ fn a_moved_partition_is_flushed_in_its_current_directory() {
         }
     }
 
-    partitions.iter().for_each(|partition| drop(partition.close()));
+    for partition in partitions.iter() {
+        drop(partition.close());
+    }
     fixture.disks.iter().for_each(|disk| disk.cut_power(7).unwrap());
     fixture.reload();
     for index in 0..4 {
@@ -166,7 +168,9 @@ async fn assert_acked_records_survive(sync_time: Duration) {
         follower.await.unwrap();
     }
 
-    partitions.iter().for_each(|partition| drop(partition.close()));
+    for partition in partitions.iter() {
+        drop(partition.close());
+    }
     fixture.disks.iter().for_each(|disk| disk.cut_power(3).unwrap());
     fixture.reload();
     for (partition, acked) in partitions.iter().zip(acked) {

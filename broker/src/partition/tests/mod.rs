@@ -54,7 +54,9 @@ impl Fixture {
             (0..directories).map(|index| dir.path().join(format!("d{index}"))).collect();
         let text = paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(",");
         let config = Config::from_overrides(&[&[("log.dirs", &*text)], overrides].concat()).unwrap();
-        paths.iter().for_each(|path| std::fs::create_dir(path).unwrap());
+        for path in paths.iter() {
+            std::fs::create_dir(path).unwrap();
+        }
 
         let disks: Vec<FaultyDisk> = paths.iter().map(|path| FaultyDisk::new(path).unwrap()).collect();
         let failures = Arc::new(Notify::new());
@@ -273,7 +275,9 @@ fn new_partitions_survive_power_loss_once_synced() {
             fixture.partitions.sync_new_partitions(&fixture.directories[0]);
         }
 
-        created.iter().for_each(|partition| drop(partition.close()));
+        for partition in created.iter() {
+            drop(partition.close());
+        }
         fixture.disks[0].cut_power(seed).unwrap();
         let is_kept = |index: &i32| {
             let path = fixture.dir.path().join(format!("d0/t-{index}"));
@@ -496,7 +500,9 @@ fn shutdown_waits_for_a_running_flush() {
         [flushing, closing]
     });
 
-    threads.into_iter().for_each(|thread| thread.join().unwrap());
+    for thread in threads {
+        thread.join().unwrap();
+    }
     assert!(is_clean(partition.directory().path()));
 }
 

@@ -405,7 +405,9 @@ impl ReplicationSim {
     fn run_disk_work(&mut self, id: i32) {
         let Some(running) = self.running_broker(id) else { return };
         let work = std::mem::take(&mut *running.work.lock());
-        work.into_iter().for_each(|work| work());
+        for work in work {
+            work();
+        }
     }
 
     fn delete_records(&mut self, id: i32) {
@@ -473,7 +475,9 @@ impl ReplicationSim {
                 // Kill all brokers at once.
                 if self.rng.one_in(10) {
                     let cut_power = self.fsyncs_before_ack;
-                    NODES.into_iter().for_each(|id| self.kill(id, cut_power));
+                    for id in NODES {
+                        self.kill(id, cut_power);
+                    }
                 }
             }
         }

@@ -265,7 +265,9 @@ impl<R: StateRequest> BatchedRequest for Row<R> {
 
     fn request(rows: &[Self]) -> R {
         let mut topics = BTreeMap::<Uuid, Vec<_>>::new();
-        rows.iter().for_each(|row| topics.entry(row.key.topic_id).or_default().push(row.data.clone()));
+        for row in rows.iter() {
+            topics.entry(row.key.topic_id).or_default().push(row.data.clone());
+        }
         R::new(
             rows.first().map(|row| row.key.group.clone()).unwrap_or_default(),
             topics.into_iter().collect(),

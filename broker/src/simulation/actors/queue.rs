@@ -128,9 +128,9 @@ async fn run_member(sim: &SimHandle, id: Str) {
         {
             Ok(Ok((response, initializations))) => {
                 (epoch, assigned) = (response.epoch, response.assignment.unwrap_or(assigned));
-                initializations
-                    .into_iter()
-                    .for_each(|initialization| sim.spawn(initialize_state(sim.clone(), initialization)));
+                if let Some(initialization) = initializations {
+                    sim.spawn(initialize_state(sim.clone(), initialization));
+                }
             }
             Ok(Err(_)) => epoch = JOIN_EPOCH,
             Err(_) => {}

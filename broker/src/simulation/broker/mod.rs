@@ -226,7 +226,9 @@ impl Broker {
         if self.work_at.is_some_and(|at| at <= now_ms) {
             self.work_at = None;
             let work = std::mem::take(&mut *self.work.lock());
-            work.into_iter().for_each(|work| work());
+            for work in work {
+                work();
+            }
         }
         if self.work_at.is_none() && !self.work.lock().is_empty() {
             self.work_at = Some(self.engine.disks.delay(Millis(now_ms + delays.1)).0);

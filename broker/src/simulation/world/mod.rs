@@ -141,9 +141,10 @@ impl SimulatedCluster {
     }
 
     pub(super) fn run(mut self) -> Result<(Counters, u64), Violation> {
-        let outcome = match self.settings.rolls_with_gaps {
-            true => with_invariant_disabled(LogInvariant::RollAtLogEnd, || self.run_until_converged()),
-            false => self.run_until_converged(),
+        let outcome = if self.settings.rolls_with_gaps {
+            with_invariant_disabled(LogInvariant::RollAtLogEnd, || self.run_until_converged())
+        } else {
+            self.run_until_converged()
         };
         clock::set(None);
         set_deterministic_names(false);

@@ -79,11 +79,14 @@ pub(super) fn read_snapshot(
         keystore: keystore.join("\n"),
         truststore: read_pem("cluster-ca-cert", "ca.crt")?,
     };
-    let credentials = |node: &SourceNode, listener: &str, _: &str| match node.protocol(listener) == "SSL" {
-        true => Ok(tls.clone()),
-        false => fail_precondition(format!(
-            "listener {listener} does not use mTLS: restore Strimzi's default between nodes"
-        )),
+    let credentials = |node: &SourceNode, listener: &str, _: &str| {
+        if node.protocol(listener) == "SSL" {
+            Ok(tls.clone())
+        } else {
+            fail_precondition(format!(
+                "listener {listener} does not use mTLS: restore Strimzi's default between nodes"
+            ))
+        }
     };
 
     Ok(SourceSnapshot { kafka, ..SourceSnapshot::read(platform, name, (sets, nodes), &credentials)? })

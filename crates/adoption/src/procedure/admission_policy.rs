@@ -56,9 +56,10 @@ impl Procedure<'_> {
             &json!({"spec": spec(self.plan, adopted_count, true)}),
         )?;
 
-        let (key, value) = match self.plan.nodes.iter().take(adopted_count).any(|other| other.id == node.id) {
-            true => self.plan.source.pod_label(),
-            false => (CLUSTER_LABEL, self.plan.name().to_owned()),
+        let (key, value) = if self.plan.nodes.iter().take(adopted_count).any(|other| other.id == node.id) {
+            self.plan.source.pod_label()
+        } else {
+            (CLUSTER_LABEL, self.plan.name().to_owned())
         };
         let forbidden_pod = probe_pod(node, &json!({key: value}));
         self.wait_until("the admission policy protects the PVCs", || {
@@ -166,15 +167,16 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
 
     let cluster = plan.name();
     let source = &plan.source;
-    let (unchanged, message) = match is_migrating {
-        true => (
+    let (unchanged, message) = if is_migrating {
+        (
             unchanged,
             format!("{source} is being adopted. First run kubectl ottla adopt with --commit or --rollback"),
-        ),
-        false => (
+        )
+    } else {
+        (
             KEEPS_SELECTOR.to_owned(),
             format!("KafkaCluster {cluster} has replaced {source}. Remove its old manifests"),
-        ),
+        )
     };
 
     // Objects with an owner are exempt, or their owner could not be deleted. The source's objects have none,

@@ -135,7 +135,9 @@ impl Procedure<'_> {
             }
             failures.push(problem);
         }
-        failures.iter().for_each(|failure| self.platform.print_progress(&format!("warning: {failure}")));
+        for failure in failures.iter() {
+            self.platform.print_progress(&format!("warning: {failure}"));
+        }
         Ok(None)
     }
 

@@ -140,12 +140,13 @@ impl Procedure<'_> {
 
     fn apply(&self, changes: &[ReversibleChange]) -> Result<()> {
         changes.iter().try_for_each(|change| {
-            match self.patch_if_changed(&change.kind, &change.name, &change.apply)? {
-                true => Ok(()),
-                false => fail_precondition(format!(
+            if self.patch_if_changed(&change.kind, &change.name, &change.apply)? {
+                Ok(())
+            } else {
+                fail_precondition(format!(
                     "{}/{} was deleted: restore it, or roll back",
                     change.kind, change.name
-                )),
+                ))
             }
         })
     }

@@ -68,9 +68,8 @@ impl Procedure<'_> {
             self.advance(node, Preparing, Adopting)?;
         }
 
-        self.wait_until("the other nodes are healthy", || match self.is_ready(&node.old_pod)? {
-            true => self.health_problem_with_old_pod(node),
-            false => Ok(None),
+        self.wait_until("the other nodes are healthy", || {
+            if self.is_ready(&node.old_pod)? { self.health_problem_with_old_pod(node) } else { Ok(None) }
         })?;
 
         self.resize_workload(node, adopted_count)?;
@@ -162,9 +161,10 @@ impl Procedure<'_> {
     /// always have a running endpoint.
     fn route_bootstrap(&self, adopted_count: usize) -> Result<()> {
         let brokers = |count| self.plan.nodes.iter().take(count).filter(|node| node.is_broker).count();
-        match 2 * brokers(adopted_count) > brokers(usize::MAX) {
-            true => self.apply(&self.plan.bootstrap_services),
-            false => self.undo(&self.plan.bootstrap_services),
+        if 2 * brokers(adopted_count) > brokers(usize::MAX) {
+            self.apply(&self.plan.bootstrap_services)
+        } else {
+            self.undo(&self.plan.bootstrap_services)
         }
     }
 

@@ -149,9 +149,10 @@ impl PointDraft<'_> {
 
                 let extents = self.catalog.partitions.get(&key).map_or(&[][..], |stored| &stored.extents);
                 let restored = state::restored_offsets(&self.sample.image, self.topic_name(key), key.index);
-                let keep = match is_enforced(Invariant::CompareBackupEpochs) {
-                    true => common_extents(extents, &epochs, end, restored.map(|(_, end)| end)),
-                    false => extents.len(),
+                let keep = if is_enforced(Invariant::CompareBackupEpochs) {
+                    common_extents(extents, &epochs, end, restored.map(|(_, end)| end))
+                } else {
+                    extents.len()
                 };
                 self.change(key, PartitionChange::Leader { epoch, keep })?;
             }

@@ -76,9 +76,12 @@ pub(crate) fn needs_full_upload(
     oldest: u64,
     settings: &BackupSettings,
 ) -> bool {
-    let limit = |local: u64| match stored.extents.iter().any(|extent| extent.pack.sequence < oldest) {
-        true => local,
-        false => local.saturating_mul(2).saturating_add(settings.pack_bytes),
+    let limit = |local: u64| {
+        if stored.extents.iter().any(|extent| extent.pack.sequence < oldest) {
+            local
+        } else {
+            local.saturating_mul(2).saturating_add(settings.pack_bytes)
+        }
     };
     compacted_bytes.is_some_and(|local| total_bytes(&stored.extents) > limit(local))
 }

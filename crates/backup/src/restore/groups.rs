@@ -114,9 +114,9 @@ impl GroupReplay {
     fn apply(&mut self, batch: &Batch) -> Option<()> {
         let header = &batch.header;
         if header.is_control() {
-            marker_commits(batch)
-                .into_iter()
-                .for_each(|commits| self.end_transaction(header.producer_id, commits));
+            if let Some(commits) = marker_commits(batch) {
+                self.end_transaction(header.producer_id, commits);
+            }
             return Some(());
         }
 
@@ -124,9 +124,10 @@ impl GroupReplay {
             let record = record.ok()?;
             let Some(key) = record.key.and_then(restorable_key) else { continue };
             let value = (header.base_offset, record.value.as_deref().map(Bytes::copy_from_slice));
-            let values = match header.is_transactional() {
-                true => self.pending.entry(header.producer_id).or_default(),
-                false => &mut self.committed,
+            let values = if header.is_transactional() {
+                self.pending.entry(header.producer_id).or_default()
+            } else {
+                &mut self.committed
             };
             values.insert(key, value);
         }

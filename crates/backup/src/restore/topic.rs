@@ -154,7 +154,9 @@ impl Repository {
         }
         for offsets in [&mut topic.offsets, &mut topic.share_offsets] {
             offsets.retain(|offset| request.includes_group(&offset.group));
-            offsets.iter_mut().for_each(|offset| gaps.skip(offset));
+            for offset in offsets.iter_mut() {
+                gaps.skip(offset);
+            }
         }
         Ok(topic)
     }

@@ -266,7 +266,9 @@ impl BackupCluster for FakeCluster {
 
     fn commit_change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
         let MetadataChange::State(entries) = &change else { panic!("unexpected change: {change:?}") };
-        entries.iter().for_each(|entry| self.state.lock().apply(&entry.record()));
+        for entry in entries.iter() {
+            self.state.lock().apply(&entry.record());
+        }
         Box::pin(ready(Ok(())))
     }
 }

@@ -23,9 +23,10 @@ fn a_missing_or_corrupt_point_is_not_mistaken_for_the_end_of_the_backup() {
         let [_, intact, damaged, _] = ["a", "b", "c", "d"].map(|value| backup.append_and_create_point(value));
 
         let key = backup.repository.point_key(damaged.sequence);
-        match is_missing {
-            true => backup.store.remove(&key),
-            false => backup.store.flip(&key, BODY),
+        if is_missing {
+            backup.store.remove(&key);
+        } else {
+            backup.store.flip(&key, BODY);
         }
 
         assert_fails(backup.plan(NEWEST), &["is damaged", &key, &time::format(intact.time)]);

@@ -93,7 +93,9 @@ fn a_backup_in_format_version_1_is_restored() {
     });
     assert_eq!(kinds.collect::<Vec<_>>(), ["leader", "start", "extents"]);
     let mut replayed = Catalog::default();
-    points.iter().for_each(|point| replayed.apply(point).unwrap());
+    for point in points.iter() {
+        replayed.apply(point).unwrap();
+    }
     assert_eq!(
         replayed,
         block_on(repository.read::<Catalog>(&repository.catalog_key(replayed.id()))).unwrap()

@@ -245,9 +245,10 @@ fn a_new_coordinator_continues_after_a_damaged_point() {
         let mut backup = BackupFixture::new(1, settings());
         let points = ["a", "b", "c", "d"].map(|value| backup.append_and_create_point(value));
         let damaged = backup.repository.point_key(points[index].sequence);
-        match is_missing {
-            true => backup.store.remove(&damaged),
-            false => backup.store.flip(&damaged, 12),
+        if is_missing {
+            backup.store.remove(&damaged);
+        } else {
+            backup.store.flip(&damaged, 12);
         }
 
         let new = BackupCoordinator::new(backup.repository.clone(), settings());
@@ -335,7 +336,9 @@ fn the_lost_ranges_of_a_deleted_topic_are_removed() {
     cluster.add_topic("t", Uuid::from_bytes([9; 16]));
     assert!(lost_ranges(&cluster.image).is_empty());
 
-    state::outdated_notes(&cluster.image).iter().for_each(|entry| cluster.apply(&entry.record()));
+    for entry in state::outdated_notes(&cluster.image).iter() {
+        cluster.apply(&entry.record());
+    }
     assert_eq!(state::values(&cluster.image, &state::notes_resource_name(topic_id)), None);
 }
 

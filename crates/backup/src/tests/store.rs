@@ -131,7 +131,9 @@ impl Store for TestStore {
             return Box::pin(std::future::ready(Err(denied)));
         }
         if let Some((_, keys)) = self.deleted_before_read.lock().take_if(|(text, _)| key.contains(*text)) {
-            keys.iter().for_each(|key| self.remove(key));
+            for key in keys.iter() {
+                self.remove(key);
+            }
         }
         self.memory.get(key, max_bytes)
     }

@@ -302,9 +302,12 @@ impl AdminClient {
             let response = sender.send_request(request).await.map_err(http_error)?;
             let status = response.status();
             let body = Limited::new(response.into_body(), max_response_bytes).collect().await;
-            let body = body.map_err(|error| match error.is::<LengthLimitError>() {
-                true => AdminError::TooLarge(max_response_bytes),
-                false => AdminError::Protocol(error.to_string()),
+            let body = body.map_err(|error| {
+                if error.is::<LengthLimitError>() {
+                    AdminError::TooLarge(max_response_bytes)
+                } else {
+                    AdminError::Protocol(error.to_string())
+                }
             })?;
             // Dropping the sender lets the connection future complete.
             drop(sender);

@@ -145,7 +145,9 @@ mod tests {
     fn format_subject(parts: &[(DnType, &str)]) -> String {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
-        parts.iter().for_each(|(kind, value)| params.distinguished_name.push(kind.clone(), *value));
+        for (kind, value) in parts.iter() {
+            params.distinguished_name.push(kind.clone(), *value);
+        }
         of_certificate(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der()).unwrap()
     }
 

@@ -49,9 +49,12 @@ pub(super) fn keystore(bytes: &[u8], password: Option<&str>) -> Result<KeyEntry,
 /// Restores PEM line breaks, which values in `server.properties` lack, and moves a leading BOM onto its own
 /// line.
 fn restore_line_breaks(pem: &[u8]) -> String {
-    let part = |part: &str| match part.starts_with("BEGIN ") || part.starts_with("END ") {
-        true => format!("-----{part}-----\n"),
-        false => part.split_whitespace().flat_map(|word| [word, "\n"]).collect(),
+    let part = |part: &str| {
+        if part.starts_with("BEGIN ") || part.starts_with("END ") {
+            format!("-----{part}-----\n")
+        } else {
+            part.split_whitespace().flat_map(|word| [word, "\n"]).collect()
+        }
     };
     String::from_utf8_lossy(pem).split("-----").map(part).collect()
 }

@@ -55,9 +55,10 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
 
     let sasl = sasl::sasl(&read, &node.listeners)?;
     let tls = ssl::tls(&read, &node.listeners)?;
-    let inter_broker_security = match node.roles.broker {
-        true => inter_node::to_brokers(&read, &node.protocols, &node.inter_broker)?,
-        false => InterNodeSecurity::default(),
+    let inter_broker_security = if node.roles.broker {
+        inter_node::to_brokers(&read, &node.protocols, &node.inter_broker)?
+    } else {
+        InterNodeSecurity::default()
     };
     let controllers = node.controller_names.first();
     let controller_security =
@@ -86,9 +87,10 @@ fn assemble(read: &Reader<'_>, node: NodeConfig, network: Network) -> Config {
     let cordons_all = cordoned.iter().any(|dir| dir == ALL);
 
     Config {
-        cordoned_log_dirs: match cordons_all {
-            true => log_dirs.clone(),
-            false => cordoned.into_iter().map(PathBuf::from).collect(),
+        cordoned_log_dirs: if cordons_all {
+            log_dirs.clone()
+        } else {
+            cordoned.into_iter().map(PathBuf::from).collect()
         },
         node_id: node.id,
         roles: node.roles,
@@ -373,12 +375,13 @@ fn admin(read: &Reader<'_>) -> Result<AdminPort, ConfigError> {
 
     let is_missing_tls_file =
         [&port.certificate, &port.key, &port.ca].iter().any(|path| path.as_os_str().is_empty());
-    match port.listener.is_some() && is_missing_tls_file {
-        true => Err(read.invalid(
+    if port.listener.is_some() && is_missing_tls_file {
+        Err(read.invalid(
             KEY,
             "needs ottla.admin.tls.certificate.path, ottla.admin.tls.key.path and ottla.admin.tls.ca.path"
                 .into(),
-        )),
-        false => Ok(port),
+        ))
+    } else {
+        Ok(port)
     }
 }

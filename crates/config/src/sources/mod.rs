@@ -151,7 +151,9 @@ impl Settings {
 
         // Values that only the node can resolve cannot be checked before it runs.
         if sources.is_validate_only() {
-            unresolved.iter().for_each(|key| drop(self.remove(key)));
+            for key in unresolved.iter() {
+                drop(self.remove(key));
+            }
         }
         Ok(())
     }

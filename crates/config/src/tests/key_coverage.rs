@@ -91,9 +91,10 @@ pub(super) fn prerequisites(key: &str) -> Vec<(&'static str, &'static str)> {
 }
 
 fn oauth_prerequisites(key: &str) -> Vec<(&'static str, &'static str)> {
-    let url = match key.contains(".introspection.") {
-        true => "ottla.oauthbearer.introspection.endpoint.url",
-        false => "sasl.oauthbearer.jwks.endpoint.url",
+    let url = if key.contains(".introspection.") {
+        "ottla.oauthbearer.introspection.endpoint.url"
+    } else {
+        "sasl.oauthbearer.jwks.endpoint.url"
     };
     let unless = |waived: &str| if key.ends_with(waived) { "" } else { "x" };
     vec![

@@ -66,10 +66,8 @@ pub fn assess<'a>(
     for parsed in resources {
         let name = parsed.resource.name_any();
         let owner = owners.entry(parsed.resource.connector_name()).or_insert_with(|| name.clone());
-        let mut assessment = match *owner == name {
-            true => assess_owner(parsed, workers),
-            false => Assessment::Duplicate(owner.clone()),
-        };
+        let mut assessment =
+            if *owner == name { assess_owner(parsed, workers) } else { Assessment::Duplicate(owner.clone()) };
 
         if let Assessment::Resolved(desired) = &assessment {
             match check_permitted(&desired.acls, verdict).and_then(|()| reserve(&desired.acls, &mut scopes)) {

@@ -172,9 +172,10 @@ fn choose_sink_group(
 /// Apache's default group lacks the workers' group ID, so equally named sinks of two Connect clusters would
 /// split the records.
 fn default_sink_group(name: &str, facts: &WorkerFacts<'_>) -> String {
-    match may_override_group(&facts.applied.spec) {
-        true => format!("{}.{name}", facts.connect.group_id()),
-        false => apache_sink_group(name),
+    if may_override_group(&facts.applied.spec) {
+        format!("{}.{name}", facts.connect.group_id())
+    } else {
+        apache_sink_group(name)
     }
 }
 

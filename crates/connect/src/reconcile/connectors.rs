@@ -118,9 +118,10 @@ impl ConnectLoop {
             let mut status =
                 KafkaConnectorStatus { lag: None, ..parsed.resource.status.clone().unwrap_or_default() };
             status::forget_states(&mut status);
-            result = result.and(match parsed.is_terminating() {
-                true => self.set_finalizer(&parsed, false).await,
-                false => self.write_status(&parsed.resource, status, &outcome).await,
+            result = result.and(if parsed.is_terminating() {
+                self.set_finalizer(&parsed, false).await
+            } else {
+                self.write_status(&parsed.resource, status, &outcome).await
             });
         }
         result
@@ -334,14 +335,15 @@ fn unavailable(pass: &Pass, problem: &str) -> Outcome {
     }
 
     let message = format!("{problem}; check the conditions of KafkaConnect {connect}");
-    match pass
+    if pass
         .connect
         .status
         .as_ref()
         .is_some_and(|status| conditions::is_true(ConditionType::Degraded, &status.conditions))
     {
-        true => Outcome::degraded("WorkersUnavailable", message, false),
-        false => Outcome::progressing("WorkersUnavailable", message),
+        Outcome::degraded("WorkersUnavailable", message, false)
+    } else {
+        Outcome::progressing("WorkersUnavailable", message)
     }
 }
 

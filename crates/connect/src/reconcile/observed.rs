@@ -187,7 +187,9 @@ impl Observed {
         };
         kube.list(kind, selector, &mut visit).await?;
 
-        deleted.iter().for_each(|name| self.remove(kind, name));
+        for name in deleted.iter() {
+            self.remove(kind, name);
+        }
         self.stale.retain(|(other, _)| *other != kind);
         Ok(())
     }

@@ -316,9 +316,10 @@ impl History {
             world.kube.remove(&key);
 
             let is_owned = object["metadata"]["ownerReferences"].is_array();
-            let is_kept = match key.1 == TENANT_NAMESPACE {
-                true => !is_owned && key.2 != names::workers(CONNECT),
-                false => !is_owned || [Kind::User, Kind::Topic].contains(&key.0),
+            let is_kept = if key.1 == TENANT_NAMESPACE {
+                !is_owned && key.2 != names::workers(CONNECT)
+            } else {
+                !is_owned || [Kind::User, Kind::Topic].contains(&key.0)
             };
             if is_kept && !json::is_terminating(&object) {
                 let mut manifest = Value::clone(&object);

@@ -166,12 +166,11 @@ impl World {
             Vec::from_iter(connector.instance.iter().chain(&connector.tasks).map(|instance| instance.state));
         let has_tasks = connector.tasks.len() == usize::try_from(spec.tasks_max.unwrap_or(1)).unwrap();
         let is_in_state = !states.is_empty() && states.iter().all(|state| *state == state_for(spec.state));
-        match is_in_state
-            && connector.target == spec.state
-            && (has_tasks || spec.state != TargetState::Running)
+        if is_in_state && connector.target == spec.state && (has_tasks || spec.state != TargetState::Running)
         {
-            true => Ok(()),
-            false => Err(format!("it has the target {:?} and the states {states:?}", connector.target)),
+            Ok(())
+        } else {
+            Err(format!("it has the target {:?} and the states {states:?}", connector.target))
         }
     }
 

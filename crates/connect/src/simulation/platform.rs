@@ -82,9 +82,10 @@ impl WorkerProcess {
             || read(own("ca.crt")).map(|it| it.0) == read(client_ca).map(|it| it.0);
         // Parsing is slow in an unoptimized build, and time only passes this fast in a jump.
         let may_be_expired = now.as_second() - self.started_second > 86_400;
-        match has_same_ca && (!may_be_expired || read(own("tls.crt")).unwrap().1 > now.as_second()) {
-            true => Ok(()),
-            false => Err(RestError::Connection("invalid peer certificate".to_owned())),
+        if has_same_ca && (!may_be_expired || read(own("tls.crt")).unwrap().1 > now.as_second()) {
+            Ok(())
+        } else {
+            Err(RestError::Connection("invalid peer certificate".to_owned()))
         }
     }
 }

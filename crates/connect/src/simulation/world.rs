@@ -383,9 +383,10 @@ impl Host for SimulatedHost {
                 return Err(RestError::Timeout);
             };
             let body = self.0.lock().forged_body(client, request).unwrap_or_else(|| body.to_string());
-            match body.len() > request.max_response_bytes || (is_large && request.path.contains("expand")) {
-                true => Err(RestError::TooLarge),
-                false => Ok(RestResponse { status, body: body.into() }),
+            if body.len() > request.max_response_bytes || (is_large && request.path.contains("expand")) {
+                Err(RestError::TooLarge)
+            } else {
+                Ok(RestResponse { status, body: body.into() })
             }
         }
         .boxed_local()
@@ -450,11 +451,10 @@ impl TenantGrant for SimulatedGrant {
 
     fn check(&self, _: &str, rule: &AclRule) -> AclVerdict {
         let name = rule.resource.name();
-        match name.starts_with(PREFIX) || (self.0.contains(name) && rule.operations == [Operation::Read]) {
-            true => AclVerdict::Permitted,
-            false => {
-                AclVerdict::Forbidden(format!("KafkaTenant shop allows only names that start with {PREFIX}"))
-            }
+        if name.starts_with(PREFIX) || (self.0.contains(name) && rule.operations == [Operation::Read]) {
+            AclVerdict::Permitted
+        } else {
+            AclVerdict::Forbidden(format!("KafkaTenant shop allows only names that start with {PREFIX}"))
         }
     }
 }

@@ -74,7 +74,9 @@ fn clear_records(image: &MetadataImage, changes: &[MetadataRecord], config: &Con
 
     let mut changed_image = image.clone();
     // Ignore invalid records here. They are rejected when they are written.
-    changes.iter().for_each(|change| drop(changed_image.apply(change)));
+    for change in changes.iter() {
+        drop(changed_image.apply(change));
+    }
     let before = MetadataView::new(image, config);
     let after = MetadataView::new(&changed_image, config);
 

@@ -47,8 +47,12 @@ fn enabling_elr_lowers_no_brokers_minimum() {
         let mut controller = TestController::new(&[1, 2], &[("min.insync.replicas", controller_file)]);
         report(&mut controller, 2, broker_file);
         assert_eq!(cluster_wide(&controller), None, "without ELR, each broker uses its file");
-        default.into_iter().for_each(|value| set(&mut controller, "", value));
-        per_broker.into_iter().for_each(|value| set(&mut controller, "1", value));
+        if let Some(value) = default {
+            set(&mut controller, "", value);
+        }
+        if let Some(value) = per_broker {
+            set(&mut controller, "1", value);
+        }
 
         let controller = enable_elr(controller);
         assert_eq!(cluster_wide(&controller), Some(expected), "{name}");

@@ -80,7 +80,9 @@ fn peer(source: &Field<'_>) -> Value {
             _ => continue,
         };
         let parts = parts.map(|part| (part, field.at(part)));
-        parts.iter().for_each(|(_, child)| child.consume());
+        for (_, child) in parts.iter() {
+            child.consume();
+        }
         peer.insert(
             key.to_owned(),
             parts

@@ -55,9 +55,9 @@ impl SharePartition {
     pub fn new(start: i64, delivery_states: &[OffsetRange<DeliveryState>]) -> Self {
         let mut records = OffsetRangeMap::default();
         let dirty_states = OffsetRangeMap::default();
-        delivery_states.iter().for_each(|range| {
+        for range in delivery_states.iter() {
             records.set(&range.with_value(Delivery { delivery_state: range.value, lock: None }));
-        });
+        }
 
         let mut partition = Self { start, records, dirty_states, version: 0, stored_version: 0 };
         partition.advance_start();
@@ -191,7 +191,9 @@ impl SharePartition {
             })
             .collect();
         if !delivery_states.is_empty() {
-            delivery_states.into_iter().for_each(|range| self.transition(range));
+            for range in delivery_states {
+                self.transition(range);
+            }
             self.advance_start();
         }
     }

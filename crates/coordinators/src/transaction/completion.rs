@@ -136,7 +136,9 @@ impl Transactions {
         for id in due.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             match self.completions.get_mut(&id) {
                 Some(PendingCompletion::Sending { waiting, .. }) => {
-                    std::mem::take(waiting).into_iter().for_each(|request| request(self, context));
+                    for request in std::mem::take(waiting) {
+                        request(self, context);
+                    }
                 }
                 Some(PendingCompletion::Unsent(_)) => self.resume_completion(&id, context),
                 Some(PendingCompletion::Rejected(_)) => self.send_markers(&id, context),
@@ -168,7 +170,9 @@ impl Transactions {
 
     fn run_parked_requests(&mut self, completion: PendingCompletion, context: &mut WriteContext<Self>) {
         if let PendingCompletion::Sending { waiting, .. } = completion {
-            waiting.into_iter().for_each(|request| request(self, context));
+            for request in waiting {
+                request(self, context);
+            }
         }
     }
 }

@@ -124,7 +124,9 @@ impl Adopt {
             ("downtime", &findings.downtime_reasons),
             ("refused", &findings.blockers),
         ] {
-            lines.iter().for_each(|line| print_line(format!("{title}: {line}")));
+            for line in lines.iter() {
+                print_line(format!("{title}: {line}"));
+            }
         }
 
         ensure!(findings.blockers.is_empty(), "preflight failed, and nothing was changed");

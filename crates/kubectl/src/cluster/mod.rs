@@ -195,7 +195,9 @@ impl Cluster {
         if clusters.is_empty() && kubectl.namespace.is_none() {
             let everywhere = kubectl.list(&[CLUSTERS, "--all-namespaces"]).unwrap_or_default();
             clusters = everywhere.into_iter().filter(matches_name).collect();
-            clusters.iter_mut().for_each(|cluster| cluster.is_in_other_namespace = true);
+            for cluster in clusters.iter_mut() {
+                cluster.is_in_other_namespace = true;
+            }
         }
 
         let choices = clusters

@@ -139,9 +139,12 @@ fn parse_sink_row(line: &str) -> Option<Entry> {
 
 /// A worker's response must not control the terminal. JSON itself escapes only some control characters.
 fn printable_json(value: &Json) -> String {
-    let escape = |character: char| match character.is_control() {
-        true => format!("\\u{:04x}", u32::from(character)),
-        false => character.to_string(),
+    let escape = |character: char| {
+        if character.is_control() {
+            format!("\\u{:04x}", u32::from(character))
+        } else {
+            character.to_string()
+        }
     };
     serde_json::to_string(value).unwrap_or_default().chars().map(escape).collect()
 }

@@ -250,9 +250,12 @@ fn dependent_findings(cluster: &Cluster, resources: &[DependentResource]) -> Vec
         groups.entry((kind.as_str(), reason, message)).or_default().push(metadata);
     }
 
-    let qualified = |resource: &&Metadata| match resource.namespace == cluster.metadata.namespace {
-        true => resource.name.clone(),
-        false => format!("{}/{}", resource.namespace, resource.name),
+    let qualified = |resource: &&Metadata| {
+        if resource.namespace == cluster.metadata.namespace {
+            resource.name.clone()
+        } else {
+            format!("{}/{}", resource.namespace, resource.name)
+        }
     };
     let finding = |((kind, reason, message), group): ((&str, &str, &str), Vec<&Metadata>)| {
         let names = join_truncated(&Vec::from_iter(group.iter().map(qualified)));

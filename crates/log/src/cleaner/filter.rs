@@ -101,7 +101,9 @@ impl RecordFilter<'_> {
             None => {
                 let mut retained = RetainedRecords::default();
                 let body = self.scanner().scan_for_rewrite(batch, |group| {
-                    group.iter().for_each(|_| retained.push(true));
+                    for _ in group.iter() {
+                        retained.push(true);
+                    }
                 })?;
                 let rewrite = BatchRewrite::new(*header, body, retained, Some(self.horizon()));
                 Ok(FilteredBatch {

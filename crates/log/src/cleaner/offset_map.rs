@@ -195,7 +195,9 @@ mod tests {
     impl OffsetMap {
         fn hash(&self, pieces: &[&[u8]]) -> KeyHash {
             let mut hasher = self.hashing.start();
-            pieces.iter().for_each(|piece| hasher.write_all(piece).unwrap());
+            for piece in pieces.iter() {
+                hasher.write_all(piece).unwrap();
+            }
             hasher.finish()
         }
 

@@ -354,9 +354,13 @@ mod tests {
         let mut indexes: Vec<_> =
             (0..20).map(|i| TxnIndex::new(disk.clone(), root.join(format!("{i}.txnindex")))).collect();
 
-        indexes.iter_mut().for_each(|index| index.push(&txn(1)).unwrap());
+        for index in indexes.iter_mut() {
+            index.push(&txn(1)).unwrap();
+        }
         let written = open_files();
-        indexes.iter_mut().for_each(|index| index.dirty_file().unwrap().unwrap().sync().unwrap());
+        for index in indexes.iter_mut() {
+            index.dirty_file().unwrap().unwrap().sync().unwrap();
+        }
         assert_eq!((written, open_files()), (4, 0));
     }
 

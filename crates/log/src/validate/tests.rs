@@ -27,7 +27,9 @@ fn record(key: bool, timestamp: i64) -> Record {
 
 fn builder() -> BatchBuilder {
     let mut builder = BatchBuilder::new(0);
-    [10, 30, 20].into_iter().for_each(|timestamp| builder.push(record(true, timestamp)));
+    for timestamp in [10, 30, 20] {
+        builder.push(record(true, timestamp));
+    }
     builder
 }
 
@@ -211,7 +213,9 @@ fn reports_the_indexes_of_invalid_records() {
     let compact = LogConfig { compact: true, ..LogConfig::default() };
     for codec in Compression::ALL {
         let mut builder = BatchBuilder::new(0);
-        [true, false, true, false].into_iter().for_each(|key| builder.push(record(key, 10)));
+        for key in [true, false, true, false] {
+            builder.push(record(key, 10));
+        }
         let compress = |body: &[u8]| compression::compress(codec, CompressionLevels::default(), body);
         let error = validate(&builder.build_with(codec, compress).unwrap(), &context(&compact)).unwrap_err();
         let indexes: Vec<_> = error.record_errors().iter().map(|e| e.batch_index).collect();
@@ -221,7 +225,9 @@ fn reports_the_indexes_of_invalid_records() {
     let narrow =
         LogConfig { timestamp_before_max_ms: 100, timestamp_after_max_ms: 50, ..LogConfig::default() };
     let mut builder = BatchBuilder::new(0);
-    [-101, -100, 0, 50, 51].into_iter().for_each(|delta| builder.push(record(true, NOW.0 + delta)));
+    for delta in [-101, -100, 0, 50, 51] {
+        builder.push(record(true, NOW.0 + delta));
+    }
     builder.push(record(true, -1));
     let error = validate(&builder.build(), &context(&narrow)).unwrap_err();
     let indexes: Vec<_> = error.record_errors().iter().map(|e| e.batch_index).collect();

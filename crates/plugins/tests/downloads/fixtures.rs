@@ -56,9 +56,10 @@ impl Pod {
 fn list(directory: &Path, prefix: &str, files: &mut Vec<String>) {
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
         let name = format!("{prefix}{}", entry.file_name().display());
-        match entry.file_type().unwrap().is_dir() {
-            true => list(&entry.path(), &format!("{name}/"), files),
-            false => files.push(name),
+        if entry.file_type().unwrap().is_dir() {
+            list(&entry.path(), &format!("{name}/"), files);
+        } else {
+            files.push(name);
         }
     }
 }

@@ -317,9 +317,10 @@ impl TopicsImage {
 
     /// An empty name means every topic.
     pub(super) fn clear_elr(&mut self, record: &ClearElrRecord) {
-        let names = match record.topic_name.is_empty() {
-            true => self.iter().map(|topic| topic.name.clone()).collect(),
-            false => vec![record.topic_name.clone()],
+        let names = if record.topic_name.is_empty() {
+            self.iter().map(|topic| topic.name.clone()).collect()
+        } else {
+            vec![record.topic_name.clone()]
         };
 
         for name in names {

@@ -115,13 +115,12 @@ impl Provider {
         let is_tls = url.scheme_str() == Some("https");
         let socket =
             TcpStream::connect((host, url.port_u16().unwrap_or(if is_tls { 443 } else { 80 }))).await?;
-        let stream = match is_tls {
-            true => {
-                let connected = self.tls.connect(ServerName::try_from(host.to_owned())?, socket).await;
-                let describe = |error| std::io::Error::other(ottla_client::describe_io_error(&error));
-                Either::Left(connected.map_err(describe)?)
-            }
-            false => Either::Right(socket),
+        let stream = if is_tls {
+            let connected = self.tls.connect(ServerName::try_from(host.to_owned())?, socket).await;
+            let describe = |error| std::io::Error::other(ottla_client::describe_io_error(&error));
+            Either::Left(connected.map_err(describe)?)
+        } else {
+            Either::Right(socket)
         };
 
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;

@@ -98,7 +98,9 @@ fn a_huge_retention_time_expires_nothing_and_leaves_the_size_limit_in_effect() {
 fn an_unknown_first_segment_counts_as_expired_only_if_the_metadata_is_complete() {
     let (mut tier, log) = TieringFixture::of(&batches(0..20, 0), 10);
     let first = tier.segment(0);
-    [DeleteStarted, DeleteFinished].into_iter().for_each(|state| tier.set_state(&first, state));
+    for state in [DeleteStarted, DeleteFinished] {
+        tier.set_state(&first, state);
+    }
     assert_eq!(log_start_after_retention(&tier, &log, -1, -1), 10);
     tier.remote.is_partial = true;
     assert_eq!(log_start_after_retention(&tier, &log, -1, -1), 0);

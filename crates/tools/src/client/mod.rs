@@ -143,7 +143,9 @@ impl Client {
 
         let target = self.address_overrides.get(address).map_or(address, String::as_str);
         let mut connection = Connection::open(target, self.options.clone()).await?;
-        MAX_API_VERSIONS.iter().for_each(|(api, version)| connection.limit_version(*api, *version));
+        for (api, version) in MAX_API_VERSIONS.iter() {
+            connection.limit_version(*api, *version);
+        }
         let offset_fetch =
             if self.batches_offset_fetches { BATCHED_OFFSET_FETCH } else { BATCHED_OFFSET_FETCH - 1 };
         connection.limit_version(ApiKey::OffsetFetch, offset_fetch);

@@ -117,7 +117,9 @@ impl Client {
             all.extend(self.retry(async || self.producers_once(chunk, broker).await).await??);
         }
 
-        all.values_mut().for_each(|producers| producers.sort_by_key(|producer| producer.producer_id));
+        for producers in all.values_mut() {
+            producers.sort_by_key(|producer| producer.producer_id);
+        }
         Ok(all)
     }
 

@@ -62,7 +62,9 @@ impl Tool for ClientMetrics {
         let mut names = client.list_config_resources(ResourceKind::ClientMetrics).await?;
         if self.list {
             out.text(joined(names.iter(), "\n"));
-            names.iter().for_each(|name| out.json(&json!({"name": &**name})));
+            for name in names.iter() {
+                out.json(&json!({"name": &**name}));
+            }
             return Ok(());
         }
 

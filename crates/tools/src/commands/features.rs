@@ -297,6 +297,8 @@ fn show_dependencies(name: &str, level: i16, out: Output) -> anyhow::Result<()> 
         &json!({"feature": name, "level": level, "requires": dependencies}),
         format!("{} {summary}", format_level(name, level)),
     );
-    dependencies.iter().for_each(|(name, level)| out.text(format!("    {}", format_level(name, *level))));
+    for (name, level) in dependencies.iter() {
+        out.text(format!("    {}", format_level(name, *level)));
+    }
     Ok(())
 }

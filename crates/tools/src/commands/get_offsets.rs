@@ -77,9 +77,10 @@ fn parse_time(text: &str) -> Result<i64, String> {
 impl Tool for GetOffsets {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let client = self.brokers.client()?;
-        let filters = match self.topic_partitions.is_empty() {
-            true => vec![PartitionFilter(java::topic_pattern(&self.topic)?, 0..i32::MAX)],
-            false => self.topic_partitions,
+        let filters = if self.topic_partitions.is_empty() {
+            vec![PartitionFilter(java::topic_pattern(&self.topic)?, 0..i32::MAX)]
+        } else {
+            self.topic_partitions
         };
 
         let mut topics = client.all_topics().await?;

@@ -141,7 +141,9 @@ fn show(
     if !not_needed.is_empty() {
         out.text(format!("Valid replica already elected for partitions {}", joined(not_needed, ", ")));
     }
-    failed.iter().for_each(|line| out.text(line));
+    for line in failed.iter() {
+        out.text(line);
+    }
     ensure!(failed.is_empty(), "{} of the elections failed", failed.len());
     Ok(())
 }

@@ -63,9 +63,9 @@ impl Assignor {
                 next_member = round_robin_owner + 1;
                 let assignment =
                     assignments.get_mut(if self == Self::Range { range_owner } else { round_robin_owner });
-                assignment
-                    .into_iter()
-                    .for_each(|assignment| assignment.push(TopicPartition::new(topic, partition)));
+                if let Some(assignment) = assignment {
+                    assignment.push(TopicPartition::new(topic, partition));
+                }
             }
         }
 

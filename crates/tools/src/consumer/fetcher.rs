@@ -187,7 +187,9 @@ impl Fetcher {
                 })?),
                 _ => None,
             };
-            time.into_iter().for_each(|time| by_time.entry(time).or_default().push(partition.clone()));
+            if let Some(time) = time {
+                by_time.entry(time).or_default().push(partition.clone());
+            }
             leaders.push((partition, leader));
         }
 

@@ -255,9 +255,10 @@ impl<T> Producer<T> {
     /// safe.
     async fn wait(&mut self) -> bool {
         let is_idle = self.connections.values().all(BrokerConnection::is_idle);
-        let due = match self.is_recovering() {
-            true => is_idle.then(Instant::now),
-            false => self.ready_times().map(|(_, at)| at).chain([self.next_refresh_at()]).min(),
+        let due = if self.is_recovering() {
+            is_idle.then(Instant::now)
+        } else {
+            self.ready_times().map(|(_, at)| at).chain([self.next_refresh_at()]).min()
         };
 
         let busy = self.connections.iter_mut().filter(|(_, connection)| !connection.is_idle());

@@ -299,7 +299,9 @@ mod tests {
         queues.set_producer_id_and_epoch((8, 0));
         let retried = [(); 2].map(|()| next(&mut queues));
         assert_eq!(retried.each_ref().map(|entry| entry.1), [(1, 8, 0), (2, 8, 1)]);
-        retried.iter().for_each(|entry| queues.release(&entry.0));
+        for entry in retried.iter() {
+            queues.release(&entry.0);
+        }
         assert_eq!(queues.buffered_bytes(), 0);
     }
 

@@ -67,11 +67,10 @@ pub fn compute_desired(
             id: node.id,
             name: node.name.clone(),
             is_ready: pod::is_ready(pod),
-            addresses: match node.is_broker() {
-                true => {
-                    advertised.chain([(cluster.replication_listener().to_owned(), replication)]).collect()
-                }
-                false => BTreeMap::new(),
+            addresses: if node.is_broker() {
+                advertised.chain([(cluster.replication_listener().to_owned(), replication)]).collect()
+            } else {
+                BTreeMap::new()
             },
             with_tls: with_tls.clone().map(|listener| names::kafka_listener(&listener.name)).collect(),
         })
@@ -179,9 +178,10 @@ async fn update_broker(
     let address = names::admin_address(&broker.name, &cluster.namespace);
     let client = |name: &str| AdminClient::new(identity, address.clone(), name, REQUEST_TIMEOUT);
     let node_client = client(&names::service_host(&broker.name, &cluster.namespace))?;
-    let registered = match broker.addresses.is_empty() {
-        true => node_client.state().await.map(|_| admin::Addresses::default())?,
-        false => node_client.addresses().await?,
+    let registered = if broker.addresses.is_empty() {
+        node_client.state().await.map(|_| admin::Addresses::default())?
+    } else {
+        node_client.addresses().await?
     };
 
     let peer_certificate = node_client.peer_certificate().and_then(CertificateInfo::from_der);

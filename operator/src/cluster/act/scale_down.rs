@@ -30,9 +30,10 @@ pub async fn execute_step(
             }
         },
         Some(scale_down::ScaleDownStep::Unregister { id, is_broker }) => {
-            let unregistered = match is_broker {
-                true => context.kafka.any_broker(&cluster.key()).unregister(id.0).await,
-                false => Ok(()),
+            let unregistered = if is_broker {
+                context.kafka.any_broker(&cluster.key()).unregister(id.0).await
+            } else {
+                Ok(())
             };
             match unregistered {
                 Ok(()) => drop(scale_down.pending.remove(&id)),

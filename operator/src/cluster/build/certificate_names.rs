@@ -55,9 +55,10 @@ fn names_for_listener(
     observed: &Observed,
 ) -> Vec<String> {
     let bootstrap = names::bootstrap(&cluster.name, &listener.name);
-    let node_service = match listener.type_.has_node_services() {
-        true => names::node_listener(&node.name, &listener.name),
-        false => node.name.clone(),
+    let node_service = if listener.type_.has_node_services() {
+        names::node_listener(&node.name, &listener.name)
+    } else {
+        node.name.clone()
     };
 
     let mut subject_names = listener.alternative_names.clone();

@@ -182,9 +182,8 @@ fn with_leaving_controllers(properties: &str, cluster: &ValidatedCluster, observ
     let former: String =
         former.map(|name| format!(",{}", names::voter_address(&name, &cluster.namespace))).collect();
 
-    let line = |line: &str| match line.starts_with(CONTROLLERS) {
-        true => format!("{line}{former}\n"),
-        false => format!("{line}\n"),
+    let line = |line: &str| {
+        if line.starts_with(CONTROLLERS) { format!("{line}{former}\n") } else { format!("{line}\n") }
     };
     properties.lines().map(line).collect()
 }

@@ -62,7 +62,9 @@ fn inherit_resources(format: &mut Container, broker: &ResourceRequirements) {
 
     let mut merged = ResourceRequirements { claims: None, ..broker.clone() };
     for amounts in [&mut merged.requests, &mut merged.limits] {
-        amounts.iter_mut().for_each(|map| map.retain(|name, _| !is_overridden(name)));
+        for map in amounts.iter_mut() {
+            map.retain(|name, _| !is_overridden(name));
+        }
         amounts.take_if(|it| it.is_empty());
     }
 

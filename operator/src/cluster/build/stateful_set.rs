@@ -279,9 +279,10 @@ fn unformatted_directories(node: &Node) -> Option<String> {
 pub fn initial_controllers_option(cluster: &ValidatedCluster, node: &Node) -> String {
     let bootstraps_quorum =
         node.is_initial_voter && node.volumes.first().is_some_and(|v| !v.directory.formatted);
-    match bootstraps_quorum {
-        true => format!("--initial-controllers={}", cluster.initial_voters),
-        false => "--no-initial-controllers".to_owned(),
+    if bootstraps_quorum {
+        format!("--initial-controllers={}", cluster.initial_voters)
+    } else {
+        "--no-initial-controllers".to_owned()
     }
 }
 
@@ -291,22 +292,23 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
         unformatted_directories(node)?;
     }
 
-    let (cluster_id, env) = match cluster.has_ephemeral_quorum() {
-        true => (
+    let (cluster_id, env) = if cluster.has_ephemeral_quorum() {
+        (
             format!("$({})", names::CLUSTER_ID_ENV),
             vec![
                 environment::cluster_id(cluster),
                 environment::from_annotation(names::INITIAL_CONTROLLERS_ENV, names::FORMAT_OPTION),
             ],
-        ),
-        false => (
+        )
+    } else {
+        (
             cluster.cluster_id.to_string(),
             vec![environment::from_config_map(
                 node,
                 names::INITIAL_CONTROLLERS_ENV,
                 names::INITIAL_CONTROLLERS_ENV,
             )],
-        ),
+        )
     };
 
     let args = [

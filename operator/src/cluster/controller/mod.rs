@@ -328,9 +328,10 @@ async fn last_valid_spec(
 
 /// Checks a spec against the operator's policy, which may have changed since the spec was last applied.
 fn check_policy(cluster: &KafkaCluster, context: &Context) -> Result<(), Invalid> {
-    match context.requires_authentication {
-        true => spec::security::require_authentication(&cluster.spec),
-        false => Ok(()),
+    if context.requires_authentication {
+        spec::security::require_authentication(&cluster.spec)
+    } else {
+        Ok(())
     }
 }
 

@@ -140,9 +140,10 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     let unbound = |claim: &PersistentVolumeClaim| {
         claim.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Bound")
     };
-    let storage_classes = match pvcs.is_empty() || pvcs.iter().any(unbound) {
-        true => ignore_forbidden(storage_classes(client).await)?,
-        false => None,
+    let storage_classes = if pvcs.is_empty() || pvcs.iter().any(unbound) {
+        ignore_forbidden(storage_classes(client).await)?
+    } else {
+        None
     };
 
     let topics_map_name = names::topic_record(name);

@@ -44,9 +44,10 @@ pub fn find_gated_pods<'a>(
         let id = names::pool_and_id(pod).map(|(_, id)| id);
         // A node that is being removed may still have to hand over partitions.
         let Some(node) = workload.nodes.iter().find(|node| Some(node.id) == id) else { return true };
-        let set = match restart.nodes_to_apply.contains(&node.id) {
-            true => Some(&node.stateful_set),
-            false => find_by_name(&observed.stateful_sets, &node.stateful_set.name_any()),
+        let set = if restart.nodes_to_apply.contains(&node.id) {
+            Some(&node.stateful_set)
+        } else {
+            find_by_name(&observed.stateful_sets, &node.stateful_set.name_any())
         };
         set.is_some_and(|set| {
             set.annotations().get(names::TEMPLATE_DIGEST) == pod.annotations().get(names::TEMPLATE_DIGEST)

@@ -49,9 +49,10 @@ fn stopped_nodes(cluster: &str, desired_ids: &[NodeId], observed: &Observed) -> 
         let node =
             names::parse_pvc_name(cluster, &names::canonical_pvc_name(claim)).map(|(_, pool, id)| (pool, id));
         let is_lost = claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost"));
-        match is_lost || claim.metadata.deletion_timestamp.is_some() {
-            true => excluded.extend(node),
-            false => nodes.extend(node.filter(|(_, id)| !desired_ids.contains(id))),
+        if is_lost || claim.metadata.deletion_timestamp.is_some() {
+            excluded.extend(node);
+        } else {
+            nodes.extend(node.filter(|(_, id)| !desired_ids.contains(id)));
         }
     }
 

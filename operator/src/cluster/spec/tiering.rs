@@ -152,11 +152,11 @@ fn accepted_store(
     let Some((from, blocker)) = from.zip(inputs.change_blocker.clone()) else { return Ok(requested) };
 
     let id = digest(&json!([from, to]));
-    match resource.annotations().get(names::STORE_CHANGE) == Some(&id)
-        || Bug::StoreChangeUnchecked.is_injected()
+    if resource.annotations().get(names::STORE_CHANGE) == Some(&id) || Bug::StoreChangeUnchecked.is_injected()
     {
-        true => Ok(requested),
-        false => Err(StoreProblem::ChangeRefused { from, to, blocker, id }),
+        Ok(requested)
+    } else {
+        Err(StoreProblem::ChangeRefused { from, to, blocker, id })
     }
 }
 

@@ -38,9 +38,10 @@ pub fn check(inputs: &StatusInputs<'_>, context: &Context) -> Option<HealthProbl
     let is_persistent = context.clusters.update(&key, |state| {
         state.problem_timers.should_report((ConditionType::Ready, worst.reason), Instant::now())
     });
-    Some(match is_persistent {
-        true => HealthProblem::Persistent(worst),
-        false => HealthProblem::Transient { last_reported: reported_problem(inputs.conditions()) },
+    Some(if is_persistent {
+        HealthProblem::Persistent(worst)
+    } else {
+        HealthProblem::Transient { last_reported: reported_problem(inputs.conditions()) }
     })
 }
 
@@ -79,9 +80,10 @@ fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outco
     let mut all = partitions.filter(|(_, (_, partition))| partition.leader < 0);
     let (topic, (index, partition)) = all.next()?;
 
-    let fix = match cluster.has_ephemeral_brokers() {
-        true => "to continue with an out-of-sync replica, see docs/operations/ephemeral-storage.md",
-        false => "repair or restore the volume",
+    let fix = if cluster.has_ephemeral_brokers() {
+        "to continue with an out-of-sync replica, see docs/operations/ephemeral-storage.md"
+    } else {
+        "repair or restore the volume"
     };
     let message = format!(
         "{} partition(s) have no leader; for {}-{index}, only nodes {:?} have all records, and their log \

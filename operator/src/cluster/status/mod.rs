@@ -88,9 +88,9 @@ pub async fn publish(
         .await,
     ];
     if let Some(rejection) = &inputs.rejection {
-        extra_conditions
-            .iter_mut()
-            .for_each(|condition| condition.observed_generation = rejection.last_valid_generation);
+        for condition in extra_conditions.iter_mut() {
+            condition.observed_generation = rejection.last_valid_generation;
+        }
         extra_conditions.extend(reported.conditions_with_spec_in_effect(
             inputs.conditions(),
             inputs.resource.metadata.generation,

@@ -268,9 +268,10 @@ pub fn plan_expansion(
         None => quantity::bytes(&Quantity(grow.by.clone()))?,
     };
     let next = current.saturating_add(step.max(MIB)).div_ceil(MIB).saturating_mul(MIB);
-    Some(AutoGrowAction::Grow(match next >= max {
-        true => Quantity(grow.max.clone()),
-        false => Quantity(format!("{}Mi", next / MIB)),
+    Some(AutoGrowAction::Grow(if next >= max {
+        Quantity(grow.max.clone())
+    } else {
+        Quantity(format!("{}Mi", next / MIB))
     }))
 }
 

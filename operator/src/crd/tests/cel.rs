@@ -264,7 +264,9 @@ fn rejects_changing_a_topics_cluster_or_name_but_not_its_partitions() {
     // The old number may have been refused, so only the operator can compare the new one with the topic.
     for partitions in [Some(4), Some(2), None] {
         let mut spec = json!({"cluster": "demo", "topicName": "Orders", "replicas": 2});
-        partitions.into_iter().for_each(|count| spec["partitions"] = json!(count));
+        if let Some(count) = partitions {
+            spec["partitions"] = json!(count);
+        }
         assert!(violations::<KafkaTopic>(&topic(&spec), Some(&old)).is_empty(), "{partitions:?}");
     }
 }

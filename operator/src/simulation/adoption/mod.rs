@@ -146,9 +146,10 @@ impl AdoptionRun {
                 self.kraft_version.get() > 0 || config.quorum.voters.len() == 3,
                 "a node lacks the static voters",
             )?;
-            let listener = match config.roles.broker {
-                true => &config.inter_broker_listener_name,
-                false => &config.controller_listener_names[0],
+            let listener = if config.roles.broker {
+                &config.inter_broker_listener_name
+            } else {
+                &config.controller_listener_names[0]
             };
             let has_sasl = config.sasl.listeners.contains_key(listener);
             let is_unmigrated = config.admin.listener.is_none();

@@ -228,7 +228,9 @@ impl Platform for AdoptionRun {
             dynamic.extend(properties(&kafka.image.configs.broker(id)));
             // Apache Kafka normalizes lists, and Ottla returns them as they are stored.
             if broker.pod.starts_with("old-") {
-                dynamic.values_mut().for_each(|value| *value = value.replace(", ", ","));
+                for value in dynamic.values_mut() {
+                    *value = value.replace(", ", ",");
+                }
             }
             Some(EffectiveConfig { all: dynamic.clone(), explicit: dynamic.clone(), dynamic })
         })

@@ -272,9 +272,9 @@ impl World {
         }
 
         self.clusters.insert(CLUSTER_ID.to_owned(), kafka);
-        ["old-headless", "old-bootstrap"]
-            .into_iter()
-            .for_each(|service| self.add_service(kind, service, &labels(kind)));
+        for service in ["old-headless", "old-bootstrap"] {
+            self.add_service(kind, service, &labels(kind));
+        }
 
         let metadata = metadata(kind);
         if kind == SourceKind::Bitnami {
@@ -297,7 +297,9 @@ impl World {
             "old-cluster-operator-certs",
             &[("cluster-operator.crt", ""), ("cluster-operator.key", "")],
         );
-        USER_NAMES.into_iter().for_each(|user| self.add_strimzi_user(user));
+        for user in USER_NAMES {
+            self.add_strimzi_user(user);
+        }
         self.add(
             "strimzi-kafkatopics",
             "orders",

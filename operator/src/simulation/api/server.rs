@@ -97,9 +97,10 @@ impl ApiRequest {
 
     fn render<'a>(&self, object: &'a Object) -> Cow<'a, str> {
         const HEAD: &str = r#"{"apiVersion":"meta.k8s.io/v1","kind":"PartialObjectMetadata","metadata":"#;
-        match self.is_metadata_only {
-            true => format!("{HEAD}{}}}", object["metadata"]).into(),
-            false => object.json().into(),
+        if self.is_metadata_only {
+            format!("{HEAD}{}}}", object["metadata"]).into()
+        } else {
+            object.json().into()
         }
     }
 }
@@ -249,9 +250,10 @@ impl World {
             self.operator_wrote(format!("{} {}{part} {result}", call.method, call.key));
         }
 
-        match fails {
-            true => Err(Rejection(504, "Timeout", "the request may have been carried out".to_owned())),
-            false => written,
+        if fails {
+            Err(Rejection(504, "Timeout", "the request may have been carried out".to_owned()))
+        } else {
+            written
         }
     }
 

@@ -310,9 +310,10 @@ impl Store {
         }
 
         let after = Arc::new(Object { key: key.clone(), value, owners, json: OnceLock::new() });
-        let before = match is_removed {
-            true => self.objects.remove(key),
-            false => self.objects.insert(key.clone(), Arc::clone(&after)),
+        let before = if is_removed {
+            self.objects.remove(key)
+        } else {
+            self.objects.insert(key.clone(), Arc::clone(&after))
         };
         self.changes.push(Change { before, after: Arc::clone(&after), is_removed, by });
         after

@@ -100,9 +100,10 @@ impl Repository {
         let mut spec = self.base_spec.clone();
         spec["backup"] = json!({"store": BACKUP_STORE, "publicKeys": [manifests::BACKUP_PUBLIC_KEY]});
         spec["mode"] = json!(if self.is_hibernated { "paused" } else { "running" });
-        spec["reassignment"] = match self.is_balancing {
-            true => json!({"balance": {"mode": "auto", "windowMinutes": 1}}),
-            false => json!({}),
+        spec["reassignment"] = if self.is_balancing {
+            json!({"balance": {"mode": "auto", "windowMinutes": 1}})
+        } else {
+            json!({})
         };
 
         let extra = json!({"name": "extra", "roles": ["broker"], "replicas": u8::from(self.has_extra_broker),

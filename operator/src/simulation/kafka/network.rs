@@ -82,9 +82,10 @@ pub async fn connect_admin(
 
     let is_authenticated = server_cert.is_some();
     let stream = open(&peer.clone(), move |stream| async move {
-        match is_authenticated {
-            true => admin_port::serve(&peer, Box::new(stream)).await,
-            false => accept(&peer, true, stream).await,
+        if is_authenticated {
+            admin_port::serve(&peer, Box::new(stream)).await
+        } else {
+            accept(&peer, true, stream).await
         }
     });
     Ok((stream, server_cert))

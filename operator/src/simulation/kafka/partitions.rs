@@ -127,7 +127,9 @@ impl Kafka {
                 .filter(|(_, _, next)| next != partition)
         };
         let changed: Vec<_> = self.partitions().filter_map(next).collect();
-        changed.into_iter().for_each(|(topic, index, next)| self.append_partition(topic, index, next));
+        for (topic, index, next) in changed {
+            self.append_partition(topic, index, next);
+        }
     }
 
     fn next_state(&self, partition: &PartitionImage, now: Ms, rng: &mut Rng) -> PartitionImage {

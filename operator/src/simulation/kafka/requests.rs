@@ -314,9 +314,10 @@ impl Kafka {
             let is_tiered = topic.configs.iter().any(|config| {
                 &*config.name == "remote.storage.enable" && config.value.as_deref() == Some("true")
             });
-            let result = match is_tiered && !self.allows_tiering() {
-                true => Err(ErrorCode::InvalidConfig),
-                false => self.create_topic(&topic.name, topic.num_partitions.max(1), replicas, rng),
+            let result = if is_tiered && !self.allows_tiering() {
+                Err(ErrorCode::InvalidConfig)
+            } else {
+                self.create_topic(&topic.name, topic.num_partitions.max(1), replicas, rng)
             };
 
             for config in topic.configs.into_iter().filter(|_| result.is_ok()) {

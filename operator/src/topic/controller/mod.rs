@@ -180,7 +180,9 @@ impl Controller {
             StoreChange::Nothing => {}
             StoreChange::Topics(key) => self.context.triggers.schedule(key, DEBOUNCE),
             StoreChange::Relisted(keys) => {
-                keys.into_iter().for_each(|key| self.context.triggers.schedule(key, Duration::ZERO));
+                for key in keys {
+                    self.context.triggers.schedule(key, Duration::ZERO);
+                }
             }
             StoreChange::Unreadable(invalid) => {
                 self.reports.push(report_invalid(*invalid, Arc::clone(&self.context)).boxed());

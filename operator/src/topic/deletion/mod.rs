@@ -78,10 +78,12 @@ pub async fn reconcile_records(
     let mut owners: BTreeMap<_, Vec<_>> =
         tenant_namespaces.map(|namespace| (Some(namespace.as_str()), Vec::new())).collect();
     owners.insert(None, Vec::new());
-    by_topic.values().for_each(|resources| {
+    for resources in by_topic.values() {
         owners.entry(resources.owner.tenant_namespace()).or_default().push(resources.owner);
-    });
-    owners.keys().for_each(|namespace| _ = state.deletions.entry(namespace.map(str::to_owned)).or_default());
+    }
+    for namespace in owners.keys() {
+        _ = state.deletions.entry(namespace.map(str::to_owned)).or_default();
+    }
 
     let mut requeue_after = None;
     for (namespace, state) in
@@ -225,9 +227,10 @@ impl RecordReconciler<'_> {
             topics: decision.confirmed.clone(),
         };
 
-        match deletion_context.is_terminating() {
-            true => record.clone_from(&before),
-            false => update(&mut record, changes.add, &deletion_context, &decision),
+        if deletion_context.is_terminating() {
+            record.clone_from(&before);
+        } else {
+            update(&mut record, changes.add, &deletion_context, &decision);
         }
         self.config_maps.save(&before, &record).await?;
 

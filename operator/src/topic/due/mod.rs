@@ -211,9 +211,10 @@ impl<'a> TopicSnapshot<'a, '_> {
         let (steps, outcome) = self.evaluate(due.name, due.topic);
         // The topic was just created, and is not in the controller's metadata yet.
         let is_creating = !steps.is_empty() && self.image.topics.by_name(due.name).is_none();
-        let outcome = match is_creating {
-            true => Outcome::progressing(plan::CREATING, "the topic is being created"),
-            false => outcome,
+        let outcome = if is_creating {
+            Outcome::progressing(plan::CREATING, "the topic is being created")
+        } else {
+            outcome
         };
 
         (steps.is_empty() || has_response).then(|| self.update_with_outcome(due, outcome, at)).flatten()
@@ -238,9 +239,10 @@ impl<'a> TopicSnapshot<'a, '_> {
             None => ObservedTopic::Missing,
             Some(topic) => ObservedTopic::Exists(topic.id, partitions(topic)),
         };
-        let adopted = match is_owner {
-            true => adoption::adopted_config(due.topic, ExistingTopic::of(due.name, self.image).as_ref()),
-            false => Overrides::default(),
+        let adopted = if is_owner {
+            adoption::adopted_config(due.topic, ExistingTopic::of(due.name, self.image).as_ref())
+        } else {
+            Overrides::default()
         };
         let origin = if is_owner { self.creations.origin(due.topic, self.image) } else { Origin::Adopted };
 

@@ -136,7 +136,9 @@ fn a_change_without_effect_is_not_repeated() {
     assert_eq!(due[0].steps.len(), 1);
 
     let no_ops = snapshot_of(&by_topic, &cluster, &attempts).no_op_steps(&due[0]);
-    no_ops.iter().for_each(|step| attempts.record_no_op("a", step, NOW));
+    for step in no_ops.iter() {
+        attempts.record_no_op("a", step, NOW);
+    }
     let snapshot = snapshot_of(&by_topic, &cluster, &attempts);
     assert!(snapshot.due(9, |_| false).0[0].steps.is_empty());
     assert_eq!(reason(&snapshot, &due[0], true), Some("Ready"));

@@ -451,9 +451,10 @@ fn unreachable_outcome(
         Outcome::degraded("ClusterUnreachable", message, false)
     };
 
-    match is_ready {
-        true => (failing_for >= UNREACHABLE_AFTER).then(unreachable),
-        false => (failing_for >= REPORT_AFTER).then(|| input.key.not_ready("is not ready yet")),
+    if is_ready {
+        (failing_for >= UNREACHABLE_AFTER).then(unreachable)
+    } else {
+        (failing_for >= REPORT_AFTER).then(|| input.key.not_ready("is not ready yet"))
     }
 }
 

@@ -68,9 +68,10 @@ impl StatusDigest {
                 })
             }),
             topic: topic_id.as_ref().and_then(|id| Some((id.parse().ok()?, (*partitions)?))),
-            origin: match status.created {
-                true => status.initial_replicas.map_or(Origin::Created, Origin::CreatedWithDefault),
-                false => Origin::Adopted,
+            origin: if status.created {
+                status.initial_replicas.map_or(Origin::Created, Origin::CreatedWithDefault)
+            } else {
+                Origin::Adopted
             },
             adopted_config: adopted_config
                 .iter()

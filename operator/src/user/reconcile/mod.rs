@@ -542,9 +542,10 @@ pub async fn report_failure(
                  reach ports 9090 and 9091"
             );
             let unreachable = Outcome::degraded("ClusterUnreachable", message, false);
-            match input.cluster.as_ref().is_some_and(is_ready) {
-                true => (failing_for >= UNREACHABLE_AFTER).then_some(unreachable),
-                false => (failing_for >= REPORT_AFTER).then(|| input.key.not_ready("is not ready yet")),
+            if input.cluster.as_ref().is_some_and(is_ready) {
+                (failing_for >= UNREACHABLE_AFTER).then_some(unreachable)
+            } else {
+                (failing_for >= REPORT_AFTER).then(|| input.key.not_ready("is not ready yet"))
             }
         }
         UserReconcileError::Read(_)

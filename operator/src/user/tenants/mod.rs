@@ -225,9 +225,10 @@ impl TenantUsers {
             }
         }
 
-        let unchecked: Vec<_> = match is_new_cluster {
-            true => grants.granted.union(&grants.withdrawn).cloned().collect(),
-            false => grants.granted.difference(&record.grants.granted).cloned().collect(),
+        let unchecked: Vec<_> = if is_new_cluster {
+            grants.granted.union(&grants.withdrawn).cloned().collect()
+        } else {
+            grants.granted.difference(&record.grants.granted).cloned().collect()
         };
         let mut users = record.users.clone();
         if !Bug::RestoredUserForgotten.is_injected() {

@@ -86,9 +86,10 @@ impl<'a> TenantView<'a> {
         let is_unrelated_cluster = recorded.cluster_id != cluster_id
             && self.source_id().is_some_and(|id| *id != recorded.cluster_id);
 
-        let next = match is_unrelated_cluster {
-            true => GrantRecord::default().updated_to(&self.grants),
-            false => recorded.updated_to(&self.grants),
+        let next = if is_unrelated_cluster {
+            GrantRecord::default().updated_to(&self.grants)
+        } else {
+            recorded.updated_to(&self.grants)
         };
 
         // A record without a cluster ID is from an earlier release. An upgrade must not revoke anything.

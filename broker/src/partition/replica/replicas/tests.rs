@@ -511,7 +511,9 @@ fn a_detached_fetch_session_does_not_keep_its_follower_in_sync() {
 
     world.replicas.detach_session(&sessions[0].1);
     (world.end, world.now) = (Offset(120), Millis(2 * MAX_LAG_MS));
-    sessions.iter().for_each(|(_, session)| session.set(world.now));
+    for (_, session) in sessions.iter() {
+        session.set(world.now);
+    }
     world.replicas.on_append();
     assert_eq!(members(&world.shrink().unwrap()), [1, 3]);
 }

@@ -318,7 +318,9 @@ fn segments_that_were_deleted_before_their_upload_leave_no_gap_after_a_crash() {
     let partitions = Arc::clone(&tiered.brokers[&1].partitions);
     let leader = partitions.find("t", 0).unwrap();
     for _ in 0..3 {
-        NODES.into_iter().for_each(|id| tiered.cluster.apply_metadata(id));
+        for id in NODES {
+            tiered.cluster.apply_metadata(id);
+        }
         tiered.produce(1, &leader);
         tiered.cluster.now.fetch_add(4000, Ordering::Relaxed);
     }

@@ -118,9 +118,12 @@ impl SimulatedBackupEnv {
         one_in: usize,
         operation: StoreFuture<'a, T>,
     ) -> StoreFuture<'a, T> {
-        let maybe_fail = move || match self.state.lock().faults_enabled && self.rng.lock().one_in(one_in) {
-            true => Err(StoreError { kind: StoreErrorKind::Unavailable, message: "timed out".to_owned() }),
-            false => Ok(()),
+        let maybe_fail = move || {
+            if self.state.lock().faults_enabled && self.rng.lock().one_in(one_in) {
+                Err(StoreError { kind: StoreErrorKind::Unavailable, message: "timed out".to_owned() })
+            } else {
+                Ok(())
+            }
         };
         Box::pin(async move {
             maybe_fail()?;

@@ -125,7 +125,9 @@ impl Workload {
         for log in cluster.topics.values_mut().flat_map(|topic| &mut topic.logs) {
             log.is_offline = false;
             let hanging: BTreeSet<_> = log.open_batches().iter().filter_map(|batch| batch.producer).collect();
-            hanging.into_iter().for_each(|producer| log.end_transaction(producer, false));
+            for producer in hanging {
+                log.end_transaction(producer, false);
+            }
         }
     }
 }
@@ -142,7 +144,9 @@ fn simulate(seed: u64) -> usize {
         producers: Default::default(),
         commits: Vec::new(),
     }));
-    TOPICS.iter().for_each(|name| workload.borrow_mut().create_topic(&mut import.cluster(), name));
+    for name in TOPICS.iter() {
+        workload.borrow_mut().create_topic(&mut import.cluster(), name);
+    }
     workload.borrow_mut().run(&mut import.cluster(), 150);
 
     let concurrent = Rc::clone(&workload);

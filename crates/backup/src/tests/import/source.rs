@@ -112,9 +112,10 @@ impl ModelCluster {
                 }
                 // Like a read from tiered storage, a slow one uses up the response.
                 is_used_up |= log.max_timely_bytes.is_some_and(|limit| max_bytes > limit);
-                let batches = match is_used_up {
-                    true => bytes::Bytes::new(),
-                    false => log.read(offset.0, max_bytes.saturating_sub(used), used == 0),
+                let batches = if is_used_up {
+                    bytes::Bytes::new()
+                } else {
+                    log.read(offset.0, max_bytes.saturating_sub(used), used == 0)
                 };
                 used += batches.len();
                 let has_delete_horizons = !self.lacks_delete_horizons;

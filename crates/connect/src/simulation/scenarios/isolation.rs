@@ -94,7 +94,9 @@ fn tasks_are_restarted_even_if_their_stack_traces_exceed_the_limit_of_a_list() {
 fn connectors_that_take_long_to_read_are_reconciled_in_turn() {
     let mut harness = pipeline();
     let names = ["p", "q", "r", "s", "t", "u"];
-    names.iter().for_each(|name| harness.apply(Connector, name, &manifests::source("shop.orders")));
+    for name in names.iter() {
+        harness.apply(Connector, name, &manifests::source("shop.orders"));
+    }
     harness.wait_for_connector("u", 20);
 
     harness.world().faults.are_connectors_large = true;

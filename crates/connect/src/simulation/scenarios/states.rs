@@ -57,10 +57,14 @@ fn check_all_pairs(spec: &Value) {
     for case in &existing {
         harness.wait_for_reason(Connector, &case.name, case.reason, 60);
     }
-    existing.iter().for_each(|case| complete_actual_state(&harness, case));
+    for case in existing.iter() {
+        complete_actual_state(&harness, case);
+    }
     harness.run_for(15);
 
-    cases.iter().for_each(|case| request_desired_state(&harness, case));
+    for case in cases.iter() {
+        request_desired_state(&harness, case);
+    }
     for Case { name, actual, desired, changes_config, .. } in &cases {
         if *desired == "absent" {
             wait_until_gone(&mut harness, name, 60);

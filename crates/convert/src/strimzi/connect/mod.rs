@@ -69,7 +69,9 @@ fn convert_connect(
     let root = document.root();
     let spec = root.at("spec");
     let Some(clusters) = find_clusters(document, &spec, surroundings) else {
-        connectors.iter().for_each(|connector| connector.skip("its KafkaConnect is not converted"));
+        for connector in connectors.iter() {
+            connector.skip("its KafkaConnect is not converted");
+        }
         return Vec::new();
     };
     let mut workers = Workers::convert(document, &spec, "connect-cluster", clusters, surroundings);

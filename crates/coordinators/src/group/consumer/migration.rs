@@ -210,7 +210,9 @@ impl ConsumerGroup {
     /// Writes the entries that upgrade a classic group.
     pub fn apply_upgrade(&mut self, entries: Vec<Entry>, context: &mut GroupContext<'_>) {
         tracing::info!(group = %self.id, "converted classic group to a consumer group");
-        entries.into_iter().for_each(|entry| self.write(entry, context));
+        for entry in entries {
+            self.write(entry, context);
+        }
     }
 
     /// Downgrades to a classic group if all members except `leaving` use the classic protocol. Returns

@@ -198,7 +198,9 @@ impl Shard {
             all.filter(|index| replicated.get(index).is_none_or(Option::is_some)).collect();
 
         let mut topics = BTreeMap::<&Str, Vec<i32>>::new();
-        all.into_iter().for_each(|(name, partition)| topics.entry(name).or_default().push(*partition));
+        for (name, partition) in all {
+            topics.entry(name).or_default().push(*partition);
+        }
 
         let topic = |(name, partitions): (&Str, _)| FetchOffsetsTopic {
             name: name.clone(),
@@ -229,9 +231,12 @@ impl Shard {
             return Err(ErrorCode::GroupIdNotFound);
         }
 
-        let result = self.with_classic_group(&commit.group, context, |group, _| match is_transactional {
-            true => group.check_transactional_commit(from, commit.generation),
-            false => group.check_commit(from, commit.generation, now),
+        let result = self.with_classic_group(&commit.group, context, |group, _| {
+            if is_transactional {
+                group.check_transactional_commit(from, commit.generation)
+            } else {
+                group.check_commit(from, commit.generation, now)
+            }
         });
         match result {
             Some(result) => result,

@@ -24,7 +24,9 @@ pub(super) fn assign(
 
     // Topics with the same subscribers are assigned as one pool.
     let mut pools = BTreeMap::<Vec<usize>, Vec<&Str>>::new();
-    subscribers.into_iter().for_each(|(name, indexes)| pools.entry(indexes).or_default().push(name));
+    for (name, indexes) in subscribers {
+        pools.entry(indexes).or_default().push(name);
+    }
 
     let mut targets = vec![Partitions::new(); members.len()];
     for (indexes, names) in pools {

@@ -61,7 +61,9 @@ fn compute_affinities(members: &[MemberSpec]) -> BTreeMap<&TaskId, Vec<Affinity>
         }
     }
 
-    affinities.values_mut().for_each(|list| list.sort_unstable());
+    for list in affinities.values_mut() {
+        list.sort_unstable();
+    }
     affinities
 }
 

@@ -21,7 +21,9 @@ fn keyed(key: impl Into<Bytes>, value: Option<Bytes>) -> Record {
 
 fn append(log: &LockedLog, records: Vec<Record>, codec: Compression, compress: impl Fn(&[u8]) -> Vec<u8>) {
     let mut builder = BatchBuilder::new(0).producer(5, 0, i32::MAX - 3);
-    records.into_iter().for_each(|record| builder.push(record));
+    for record in records {
+        builder.push(record);
+    }
     let batch = builder.build_with(codec, |body| Ok::<_, compression::CompressionError>(compress(body)));
     log.append(batch.unwrap(), 1);
     roll(log);

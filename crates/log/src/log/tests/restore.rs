@@ -237,7 +237,9 @@ fn a_download_resumes_after_a_kill_or_a_power_cut() {
         let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
         backup()[..10].iter().for_each(|batch| prefix.push(batch).unwrap());
         drop((prefix, log));
-        power_cut.into_iter().for_each(|seed| disk.cut_power(seed).unwrap());
+        if let Some(seed) = power_cut {
+            disk.cut_power(seed).unwrap();
+        }
 
         let mut log = open(&disk, restore_options(0));
         let prefix = log.interrupted_restore().unwrap().resume(NOW).unwrap().unwrap();

@@ -191,7 +191,9 @@ impl Journal {
     /// Makes a directory and everything under it durable.
     pub(super) fn sync_tree(&mut self, dir: u64) {
         let all = descendants_of(&self.entries, dir);
-        all.iter().for_each(|(_, inode)| inode.content.lock().sync());
+        for (_, inode) in all.iter() {
+            inode.content.lock().sync();
+        }
         self.sync_dir_entries(|changed| {
             changed == dir || all.iter().any(|(_, inode)| inode.number == changed)
         });

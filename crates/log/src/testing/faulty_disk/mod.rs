@@ -136,9 +136,8 @@ impl FaultyDisk {
             }
         }
 
-        journal.walk(root)?.into_iter().try_for_each(|(path, inode)| match inode.is_dir {
-            true => fs::create_dir_all(path),
-            false => fs::write(path, &inode.content.lock().bytes),
+        journal.walk(root)?.into_iter().try_for_each(|(path, inode)| {
+            if inode.is_dir { fs::create_dir_all(path) } else { fs::write(path, &inode.content.lock().bytes) }
         })
     }
 

@@ -116,10 +116,10 @@ impl FirstRound {
             ));
         }
 
-        let stored_credential = match fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true"))
-        {
-            true => credentials.delegation_token(mechanism, &user),
-            false => credentials.scram(mechanism, &user).map(|stored| (stored, Identity::user(&user))),
+        let stored_credential = if fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
+            credentials.delegation_token(mechanism, &user)
+        } else {
+            credentials.scram(mechanism, &user).map(|stored| (stored, Identity::user(&user)))
         };
         let unknown_user = || (ScramCredential::for_unknown_user(mechanism, &user), Identity::user(&user));
         let (credential, identity) = stored_credential

@@ -100,7 +100,9 @@ fn show(bindings: &Bindings, principal: Option<&str>, out: Output) {
     for (pattern, entries) in bindings {
         let shown: Vec<_> =
             entries.iter().filter(|entry| principal.is_none_or(|name| entry.principal == name)).collect();
-        shown.iter().for_each(|entry| out.json(&pattern.json(entry)));
+        for entry in shown.iter() {
+            out.json(&pattern.json(entry));
+        }
         if !shown.is_empty() {
             out.text(format!("Current ACLs for resource `{pattern}`:\n\t{}\n", joined(shown, "\n\t")));
         }
@@ -172,7 +174,9 @@ async fn add(
         .await?;
     response.results.iter().try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?;
 
-    new.iter().for_each(|entry| out.json(&pattern.json(entry)));
+    for entry in new.iter() {
+        out.json(&pattern.json(entry));
+    }
     Ok(())
 }
 

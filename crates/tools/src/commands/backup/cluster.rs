@@ -111,9 +111,9 @@ impl RestoreTopic {
                 .map(|group| &group.0)
                 .collect::<Vec<_>>()
         };
-        groups(true)
-            .iter()
-            .for_each(|group| out.text(format_args!("Restored the offsets of the group {group}.")));
+        for group in groups(true).iter() {
+            out.text(format_args!("Restored the offsets of the group {group}."));
+        }
         for group in groups(false) {
             out.warning(format_args!(
                 "Skipped the offsets of the group {group}: it has members, or no coordinator."
@@ -247,7 +247,9 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
         line("Oldest point:", &or(oldest.as_ref(), "none"));
         line("Newest point:", &or(newest.as_ref(), "none"));
     }
-    restored.iter().for_each(|point| line("Restored as of:", point));
+    for point in restored.iter() {
+        line("Restored as of:", point);
+    }
     status.revoked.iter().for_each(|entry| line("Revoked after that:", entry));
     if !status.downloading.is_empty() {
         // The size is unknown until the brokers have loaded the restore plan.
@@ -258,8 +260,12 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
         line("Downloading:", &format_args!("{}{remaining}", joined(&status.downloading, ", ")));
     }
     status.lost.iter().for_each(|range| line("Lost records:", range));
-    hold_lines(&status.holds).iter().for_each(|hold| line("Retention hold:", hold));
-    warnings.iter().for_each(|warning| line("Warning:", warning));
+    for hold in hold_lines(&status.holds).iter() {
+        line("Retention hold:", hold);
+    }
+    for warning in warnings.iter() {
+        line("Warning:", warning);
+    }
 
     let holds: BTreeMap<_, _> =
         status.holds.iter().map(|(topic, until)| (topic, time::format(*until))).collect();

@@ -109,9 +109,10 @@ impl StoreOptions {
 
         let backup = config.backup.store.0;
         let restore = config.restore.store.0;
-        let (prefix, properties) = match self.restore_store || (backup.is_empty() && !restore.is_empty()) {
-            true => (RESTORE_STORE_PREFIX, restore),
-            false => (BACKUP_STORE_PREFIX, backup),
+        let (prefix, properties) = if self.restore_store || (backup.is_empty() && !restore.is_empty()) {
+            (RESTORE_STORE_PREFIX, restore)
+        } else {
+            (BACKUP_STORE_PREFIX, backup)
         };
         ensure!(
             !properties.is_empty(),
@@ -119,7 +120,9 @@ impl StoreOptions {
         );
 
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
-        warnings.iter().for_each(|warning| stderrln!("WARN {warning}"));
+        for warning in warnings.iter() {
+            stderrln!("WARN {warning}");
+        }
         Ok(OpenedStore { location, properties })
     }
 }
@@ -169,7 +172,9 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
 
     let line = |label: &str, value: &dyn std::fmt::Display| out.text(format_args!("  {label:<20} {value}"));
     out.text(format_args!("Cluster {id}"));
-    parent.iter().for_each(|parent| line("Restored from:", parent));
+    for parent in parent.iter() {
+        line("Restored from:", parent);
+    }
     line("Oldest point:", &or(oldest.as_ref(), "none"));
     line("Newest point:", &or(newest.as_ref(), "none"));
     catalog.problem().iter().for_each(|problem| {
@@ -178,12 +183,20 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     for (label, text) in import_notes.iter().flat_map(describe_import) {
         line(label, &text);
     }
-    damage.iter().for_each(|damage| line("Damage:", damage));
-    describe_intervals(&gaps).iter().for_each(|gap| line("Gap:", gap));
-    describe_intervals(&resets).iter().for_each(|reset| line("Clock set back:", reset));
+    for damage in damage.iter() {
+        line("Damage:", damage);
+    }
+    for gap in describe_intervals(&gaps).iter() {
+        line("Gap:", gap);
+    }
+    for reset in describe_intervals(&resets).iter() {
+        line("Clock set back:", reset);
+    }
     line("Topics:", &format_args!("{} ({})", catalog.topics().len(), size(catalog.bytes())));
     deleted.clone().for_each(|(name, at)| line("Deleted topic:", &format_args!("{name}, last seen at {at}")));
-    plans.iter().for_each(|plan| line("Unfinished restore:", plan));
+    for plan in plans.iter() {
+        line("Unfinished restore:", plan);
+    }
 
     out.json(&json!({
         "clusterId": id, "restoredFrom": parent, "oldestPoint": oldest, "newestPoint": newest,
@@ -335,7 +348,9 @@ impl VerifiedRestorePoint {
         let point = time::format(plan.point.time);
         let topics = plan.topics.len();
         let bytes = plan.bytes();
-        warnings.iter().for_each(|warning| out.warning(format_args!("Warning: {warning}.")));
+        for warning in warnings.iter() {
+            out.warning(format_args!("Warning: {warning}."));
+        }
 
         out.json(
             &json!({"clusterId": id, "point": point, "topics": topics, "bytes": bytes, "bytesRead": read}),

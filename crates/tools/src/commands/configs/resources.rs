@@ -54,7 +54,9 @@ pub async fn describe(
                 out.text(format!("{} configs for {kind} {name} are:", if all { "All" } else { "Dynamic" }));
             }
         }
-        configs.iter().for_each(|config| out.text(line(config)));
+        for config in configs.iter() {
+            out.text(line(config));
+        }
         let configs = Value::from_iter(configs.iter().map(to_json));
         out.json(&json!({"entityType": kind.plural, "entityName": &*resource.1, "configs": configs}));
     }

@@ -145,7 +145,9 @@ impl ConsoleProducer {
             ("max.block.ms", self.max_block_ms),
             ("buffer.memory", self.max_memory_bytes),
         ];
-        numbers.into_iter().for_each(|(key, value)| properties.set_if_some(key, value));
+        for (key, value) in numbers {
+            properties.set_if_some(key, value);
+        }
         properties.set_if_some("acks", self.request_required_acks.as_ref());
         properties.set_if_some("compression.type", self.compression_codec.as_ref());
 
@@ -155,7 +157,9 @@ impl ConsoleProducer {
             ("request.timeout.ms", "1500"),
             ("client.id", "console-producer"),
         ];
-        defaults.into_iter().for_each(|(key, value)| properties.set_default(key, value));
+        for (key, value) in defaults {
+            properties.set_default(key, value);
+        }
         Ok(properties)
     }
 

@@ -132,9 +132,9 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
     }
 
     out.text("");
-    table(&columns, &rows)
-        .iter()
-        .for_each(|line| out.text(format!("{line}{}", if verbose { "" } else { " " })));
+    for line in table(&columns, &rows).iter() {
+        out.text(format!("{line}{}", if verbose { "" } else { " " }));
+    }
 }
 
 fn show_state(group: &Group, verbose: bool, out: Output) {

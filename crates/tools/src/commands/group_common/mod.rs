@@ -131,9 +131,10 @@ impl GroupOptions {
 
     /// The groups that `--group` or `--all-groups` selects, sorted by ID.
     pub async fn selected_groups(&self, client: &Client, kind: GroupKind) -> anyhow::Result<Vec<Str>> {
-        let mut groups: Vec<Str> = match self.all_groups {
-            true => kind.groups(client).await?.into_iter().map(|group| group.group_id).collect(),
-            false => self.group.iter().map(|group| group.as_str().into()).collect(),
+        let mut groups: Vec<Str> = if self.all_groups {
+            kind.groups(client).await?.into_iter().map(|group| group.group_id).collect()
+        } else {
+            self.group.iter().map(|group| group.as_str().into()).collect()
         };
         groups.sort();
         groups.dedup();

@@ -189,12 +189,10 @@ impl GroupOptions {
             out.text(format!("\n{}", row(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"], &widths)));
         }
         for (group, (partition, offset)) in rows() {
-            let text = match export {
-                true => plan::line((self.group.len() != 1).then_some(group), partition, *offset),
-                false => row(
-                    [group, &partition.topic, &partition.partition.to_string(), &offset.to_string()],
-                    &widths,
-                ),
+            let text = if export {
+                plan::line((self.group.len() != 1).then_some(group), partition, *offset)
+            } else {
+                row([group, &partition.topic, &partition.partition.to_string(), &offset.to_string()], &widths)
             };
             out.result(
                 &partition.json_with(json!({"group": group, "newOffset": offset, "executed": execute})),

@@ -241,7 +241,9 @@ async fn cancel(client: &Client, plan: &ReassignmentPlan, out: Output) -> anyhow
             plural(in_progress.len()),
             joined(in_progress.keys(), ",")
         ));
-        in_progress.keys().for_each(|name| out.json(&name.json_with(json!({"cancelled": true}))));
+        for name in in_progress.keys() {
+            out.json(&name.json_with(json!({"cancelled": true})));
+        }
     }
 
     // Moving a replica to its current directory cancels the move in progress.

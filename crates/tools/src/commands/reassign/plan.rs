@@ -138,7 +138,9 @@ impl ReassignmentPlan {
             }
 
             chosen.iter().take(1).for_each(|node| *leader_counts.entry(node.id).or_default() += 1);
-            chosen.iter().for_each(|node| *replica_counts.entry(node.id).or_default() += 1);
+            for node in chosen.iter() {
+                *replica_counts.entry(node.id).or_default() += 1;
+            }
             plan.replicas.insert(name.clone(), chosen.iter().map(|node| node.id).collect());
         }
 

@@ -55,13 +55,14 @@ pub async fn topologies(client: &Client, ids: &[Str], out: Output) -> anyhow::Re
         missing.push(id);
     }
 
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(AlreadyReported(format!(
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(AlreadyReported(format!(
             "the brokers returned no topology description for {}",
             joined(missing, ", ")
         ))
-        .into()),
+        .into())
     }
 }
 

@@ -168,9 +168,9 @@ impl StreamsGroups {
         let mut failures = Vec::new();
         for (id, topics) in to_delete {
             let failed = delete_topics(client, id, topics, out).await?;
-            failed
-                .iter()
-                .for_each(|(topic, _)| out.text(format!("Failed to delete internal topic: {topic}")));
+            for (topic, _) in failed.iter() {
+                out.text(format!("Failed to delete internal topic: {topic}"));
+            }
             failures.extend(failed.first().map(|(_, reason)| {
                 format!("* Internal topics of the streams group '{id}' could not be deleted due to: {reason}")
             }));
@@ -209,9 +209,10 @@ impl StreamsGroups {
             let group = ignore_not_found(describe_group(client, id, false).await)
                 .with_context(|| format!("failed to describe group '{id}'"))?;
             let state = group.as_ref().map_or("Dead", |group| &group.group_state);
-            let offsets = match is_active(id, state, out)? {
-                true => None,
-                false => self.plan_offsets(client, id, file.as_ref(), out).await?,
+            let offsets = if is_active(id, state, out)? {
+                None
+            } else {
+                self.plan_offsets(client, id, file.as_ref(), out).await?
             };
             all_internal.extend(group.iter().flat_map(topology::internal_topics));
 

@@ -107,7 +107,9 @@ impl DescribeOptions {
             let count = topic.partitions.len();
             out.text(format!("Topic: {name}\tTopicId: {id}\tPartitionCount: {count}\tReplicationFactor: {factor}\tConfigs: {pairs}"));
         }
-        partitions.iter().for_each(|partition| out.text(partition.line()));
+        for partition in partitions.iter() {
+            out.text(partition.line());
+        }
         out.json(&json!({
             "topic": &*topic.name, "topicId": topic.id.to_string(), "partitionCount": topic.partitions.len(),
             "replicationFactor": factor, "configs": overrides, "partitions": Value::from_iter(partitions.iter().map(PartitionDescription::json)),

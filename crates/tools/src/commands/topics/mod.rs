@@ -86,7 +86,9 @@ impl Tool for Topics {
 
         let topics = self.selected_topics(&client).await?;
         if self.list {
-            topics.iter().for_each(|topic| out.json(&json!({"topic": &*topic.name})));
+            for topic in topics.iter() {
+                out.json(&json!({"topic": &*topic.name}));
+            }
             out.text(joined(topics.iter().map(|topic| &topic.name), "\n"));
             return Ok(());
         }

@@ -209,9 +209,10 @@ impl RenewalInputs<'_> {
             stored.previous_cas.push_str(if is_older { pem } else { "" });
         } else if in_use.iter().all(|(ca, _)| *ca == stored.current.certificate) {
             let distrusted = without(&stored.previous_cas, &bundles.concat());
-            let revoked = match role.is_clients_ca {
-                true => distrusted.clone(),
-                false => without(&distrusted, self.cas_for_clients(&stored)),
+            let revoked = if role.is_clients_ca {
+                distrusted.clone()
+            } else {
+                without(&distrusted, self.cas_for_clients(&stored))
             };
             let retired_since = without(&distrusted, &(revoked.clone() + &stored.retired_cas));
             if !revoked.is_empty() || !retired_since.is_empty() {

@@ -247,9 +247,10 @@ pub fn next_last_ready_annotations(
     }
 
     let (config, extra_fields) =
-        match rendered.stateful_set.annotations().get(names::TEMPLATE_DIGEST) == deployed_digest {
-            true => (rendered.config_map.data.as_ref(), rendered.unknown_fields.clone()),
-            false => (map.and_then(|map| map.data.as_ref()), None),
+        if rendered.stateful_set.annotations().get(names::TEMPLATE_DIGEST) == deployed_digest {
+            (rendered.config_map.data.as_ref(), rendered.unknown_fields.clone())
+        } else {
+            (map.and_then(|map| map.data.as_ref()), None)
         };
     let revision = LastReadySnapshot::of(set?, config?)?.with_unknown_fields(extra_fields);
 

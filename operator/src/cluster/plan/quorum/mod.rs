@@ -62,13 +62,14 @@ pub fn plan(desired_voters: &BTreeSet<i32>, quorum: &Quorum) -> QuorumPlan {
     }
 
     if let Some(old) = replaced {
-        return match quorum.has_caught_up(old) {
-            true => QuorumPlan::Blocked(format!(
+        return if quorum.has_caught_up(old) {
+            QuorumPlan::Blocked(format!(
                 "controller {} has a new volume; waiting a few seconds for its old voter entry to become \
-                 inactive",
+             inactive",
                 old.id
-            )),
-            false => view.remove(old),
+            ))
+        } else {
+            view.remove(old)
         };
     }
 

@@ -112,7 +112,9 @@ fn run(seed: u64) {
     }
 
     let added: Vec<i32> = (brokers..brokers + rng.below(4)).map(|id| i32::try_from(id).unwrap()).collect();
-    added.iter().for_each(|id| fixture.add_broker(*id, rack(usize::try_from(*id).unwrap())));
+    for id in added.iter() {
+        fixture.add_broker(*id, rack(usize::try_from(*id).unwrap()));
+    }
     let removed: BTreeSet<i32> =
         (0..rng.below(3)).map(|_| i32::try_from(rng.below(brokers)).unwrap()).collect();
     let can_remove = fixture.desired_brokers.len() > removed.len();

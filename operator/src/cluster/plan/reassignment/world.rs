@@ -54,7 +54,9 @@ impl FakeCluster {
             load: None,
             today: "2027-01-01".to_owned(),
         };
-        brokers.iter().for_each(|(id, rack)| fixture.broker(*id, *rack));
+        for (id, rack) in brokers.iter() {
+            fixture.broker(*id, *rack);
+        }
         fixture
     }
 

@@ -297,7 +297,9 @@ fn advance_rollout(
     let batch = RestartBatch { views, may_proceed, kafka_state, max_concurrent, now };
     let joining = batch.additions_to_current_batch();
     if let Some(first) = joining.first() {
-        joining.iter().for_each(|view| advance_node(plan, view));
+        for view in joining.iter() {
+            advance_node(plan, view);
+        }
         return Some((first.node.id, None));
     }
 

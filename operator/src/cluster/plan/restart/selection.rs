@@ -89,9 +89,10 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
         let has_begun = |v: &NodeView<'_>| {
             v.is_terminating(now) || (v.pod.is_some() && v.is_up_to_date() && !v.is_stuck(now))
         };
-        match !down.is_empty() && down.iter().all(|v| is_dedicated_broker(v) && has_begun(v)) {
-            true => self.select_additions(down),
-            false => Vec::new(),
+        if !down.is_empty() && down.iter().all(|v| is_dedicated_broker(v) && has_begun(v)) {
+            self.select_additions(down)
+        } else {
+            Vec::new()
         }
     }
 

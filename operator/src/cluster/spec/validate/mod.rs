@@ -268,9 +268,10 @@ fn resolve_nodes(
         .map(|(id, node, pool)| {
             let name = names::node(&cluster.name_any(), &pool.name, id);
             let adopted = cluster.spec.adoption.as_ref().and_then(|adoption| adoption.node(&pool.name, id.0));
-            let volumes = match pool.storage.is_ephemeral() {
-                true => vec![ephemeral::volume()],
-                false => resolve_volumes(pool, (&name, adopted), &node.directories, &observed.pvcs)?,
+            let volumes = if pool.storage.is_ephemeral() {
+                vec![ephemeral::volume()]
+            } else {
+                resolve_volumes(pool, (&name, adopted), &node.directories, &observed.pvcs)?
             };
 
             let pvc_metadata = pool.storage.metadata.clone();

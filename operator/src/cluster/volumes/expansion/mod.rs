@@ -186,21 +186,18 @@ fn pending(claim: &PersistentVolumeClaim) -> Option<VolumeNotice> {
     let name = claim.name_any();
     let actual = &actual.0;
     let request = &request.0;
-    Some(match awaits_kubelet {
-        true => {
-            let advice = "waiting for the kubelet to resize it; if the storage driver cannot resize a mounted \
-                file system, delete the pod";
-            let message = format!(
-                "PVC {name} was expanded to {request}, but its file system is still {actual}: {advice}{error}"
-            );
-            VolumeNotice::not_ready("FileSystemResizePending", message)
-        }
-        false => {
-            let message = format!(
-                "PVC {name} is waiting for the storage driver to expand it from {actual} to {request}{error}"
-            );
-            VolumeNotice::not_ready("ExpansionPending", message)
-        }
+    Some(if awaits_kubelet {
+        let advice = "waiting for the kubelet to resize it; if the storage driver cannot resize a mounted \
+            file system, delete the pod";
+        let message = format!(
+            "PVC {name} was expanded to {request}, but its file system is still {actual}: {advice}{error}"
+        );
+        VolumeNotice::not_ready("FileSystemResizePending", message)
+    } else {
+        let message = format!(
+            "PVC {name} is waiting for the storage driver to expand it from {actual} to {request}{error}"
+        );
+        VolumeNotice::not_ready("ExpansionPending", message)
     })
 }
 

@@ -309,7 +309,9 @@ async fn rebuild(
     write_result.map_err(|error| blocked_problem(volume, &api_failure(error)))?;
     if volume.loss == LossKind::Lost {
         let gone = observed.pvcs.iter_mut().find(|c| c.name_any() == volume.pvc_name);
-        gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(clock::now())));
+        if let Some(c) = gone {
+            c.metadata.deletion_timestamp = Some(Time(clock::now()));
+        }
     }
 
     let from =

@@ -15,7 +15,9 @@ async fn with_users(spec: &Value) -> (Arc<Fixture>, String, UserCache) {
     let mut cache = UserCache::default();
     let metadata = json!({"name": CA, "labels": names::labels("demo"), "resourceVersion": "0"});
     fixture.put("secrets", CA, json!({"metadata": metadata, "data": fixture.signer.data()}));
-    ["ada", "bob"].iter().for_each(|name| fixture.apply(name, spec));
+    for name in ["ada", "bob"].iter() {
+        fixture.apply(name, spec);
+    }
     fixture.reconcile(&address, &mut cache, 0).await;
     fixture.take_writes();
     (fixture, address, cache)

@@ -12,10 +12,14 @@ async fn deleted_with_cluster(has_pvcs: bool) -> (Arc<Fixture>, String, UserCach
     }
 
     let names = ["ada", "bob"];
-    names.iter().for_each(|name| fixture.apply(name, &reader(&json!(["Read"]))));
+    for name in names.iter() {
+        fixture.apply(name, &reader(&json!(["Read"])));
+    }
     fixture.reconcile(&address, &mut cache, 0).await;
 
-    names.iter().for_each(|name| fixture.delete(name));
+    for name in names.iter() {
+        fixture.delete(name);
+    }
     let users = names.iter().map(|name| Arc::new(fixture.user(name))).collect();
     let input = UserInput { key: key_of_demo(), cluster: None, users, now: Duration::ZERO };
     reconcile_cluster(&input, &mut cache, &fixture.context).await.unwrap();

@@ -53,7 +53,9 @@ async fn a_new_user_gets_no_credentials_until_the_cluster_has_an_authorizer() {
     let chosen = json!({"metadata": {"name": "chosen"}, "data": {"password": certificates::bytes("word")}});
     lock(&fixture.objects).insert(("secrets".to_owned(), "chosen".to_owned()), chosen);
     let users = [("ada", with_type("scram-sha-512")), ("bob", with_type("tls")), ("eve", with_own_password)];
-    users.iter().for_each(|(name, spec)| fixture.apply(name, spec));
+    for (name, spec) in users.iter() {
+        fixture.apply(name, spec);
+    }
 
     // The second cluster has the field in a spec that was rejected.
     for (has_authorization, cause, at) in
@@ -101,7 +103,9 @@ async fn a_user_with_credentials_stays_ready_and_managed() {
     assert_eq!(["ada", "bob"].map(|name| fixture.secret(name).unwrap().data), before);
 
     // Deleting the Secret replaces the credentials.
-    ["ada", "bob"].into_iter().for_each(|name| fixture.remove_secret(name));
+    for name in ["ada", "bob"] {
+        fixture.remove_secret(name);
+    }
     fixture.reconcile(&address, &mut UserCache::default(), 2).await;
     assert!(fixture.can_authenticate("ada"));
     assert!(text(&fixture.secret("bob").unwrap(), "user.crt").is_some());

@@ -57,7 +57,9 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let paths: Vec<String> =
             (0..3).map(|at| dir.path().join(format!("d{at}")).display().to_string()).collect();
-        paths.iter().for_each(|path| fs::create_dir(path).unwrap());
+        for path in paths.iter() {
+            fs::create_dir(path).unwrap();
+        }
         let text = paths.join(",");
         let all = [&[("log.dirs", &*text), ("log.segment.bytes", "1048576")], overrides].concat();
         let config = Arc::new(Config::from_overrides(&all).unwrap());

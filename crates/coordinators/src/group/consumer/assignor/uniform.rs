@@ -32,7 +32,9 @@ pub(super) fn assign(members: &[MemberSpec], topics: &[Topic]) -> Vec<Partitions
 
     // Assign the most constrained topics first.
     assignments.sort_by_key(|assignment| assignment.topic.subscribers.len());
-    assignments.iter_mut().for_each(|assignment| assignment.assign_unassigned(&mut loads));
+    for assignment in assignments.iter_mut() {
+        assignment.assign_unassigned(&mut loads);
+    }
     for _ in 0..MAX_BALANCE_PASSES {
         if assignments.iter_mut().map(|assignment| assignment.balance(&mut loads)).sum::<usize>() == 0 {
             break;

@@ -32,7 +32,9 @@ fn harness_for(kind: &str, broker_configs: &[(&str, &str)], group_configs: &[(&s
 
     // Let the assignment interval elapse.
     harness.advance(20_000);
-    group_configs.iter().for_each(|(key, value)| harness.set_config("g", &format!("{kind}.{key}"), value));
+    for (key, value) in group_configs.iter() {
+        harness.set_config("g", &format!("{kind}.{key}"), value);
+    }
     harness
 }
 

@@ -145,9 +145,9 @@ fn an_empty_group_can_change_type_and_keeps_its_offsets() {
 fn the_first_assignment_waits_as_long_as_configured() {
     for (group_value, delay_ms) in [(None, 700), (Some("900"), 900)] {
         let mut harness = shard(&[("group.streams.initial.rebalance.delay.ms", "700")]);
-        group_value
-            .into_iter()
-            .for_each(|ms| harness.set_config("g", "streams.initial.rebalance.delay.ms", ms));
+        if let Some(ms) = group_value {
+            harness.set_config("g", "streams.initial.rebalance.delay.ms", ms);
+        }
         harness.assigned_tasks(thread_heartbeat("a", 0, &[]));
 
         harness.advance(delay_ms - 1);
@@ -165,9 +165,9 @@ fn the_first_assignment_waits_as_long_as_configured() {
 fn a_group_has_as_many_standbys_as_configured() {
     let standbys = |settings: &[(&str, &str)], group_value: Option<&str>| {
         let mut harness = shard(settings);
-        group_value
-            .into_iter()
-            .for_each(|count| harness.set_config("g", "streams.num.standby.replicas", count));
+        if let Some(count) = group_value {
+            harness.set_config("g", "streams.num.standby.replicas", count);
+        }
         let members = ["a", "b", "c", "d"]
             .map(|member| (harness.assigned_tasks(thread_heartbeat(member, 0, &[])), Str::from(member)).1);
         members.iter().map(|id| harness.streams_group().target_assignment(id).len()).sum::<usize>() / 2 - 1

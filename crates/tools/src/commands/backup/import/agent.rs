@@ -236,7 +236,9 @@ impl<'a> AgentLoop<'a> {
             self.audit.error.iter().map(|error| format!("failed to search for missing objects: {error}")),
         );
         self.metrics.set_store_problems(problems.len());
-        problems.into_iter().for_each(|problem| self.display.warn(problem));
+        for problem in problems {
+            self.display.warn(problem);
+        }
     }
 }
 

@@ -119,8 +119,12 @@ impl ImportMetrics {
         ];
 
         let mut registry = Registry::default();
-        gauges.into_iter().for_each(|(name, help, gauge)| registry.register(name, help, gauge.clone()));
-        counters.into_iter().for_each(|(name, help, counter)| registry.register(name, help, counter.clone()));
+        for (name, help, gauge) in gauges {
+            registry.register(name, help, gauge.clone());
+        }
+        for (name, help, counter) in counters {
+            registry.register(name, help, counter.clone());
+        }
         registry
     }
 }

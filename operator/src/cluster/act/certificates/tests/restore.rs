@@ -67,7 +67,9 @@ async fn a_recreated_cluster_adopts_its_cas_and_other_owners_stay() {
     store.patch(CA, &json!({"metadata": {"ownerReferences": owners, "annotations": null}}));
     let before = [CA, CLIENTS_CA, TRUST].map(|name| store.get(name).data);
 
-    [NODE, OPERATOR_SECRET].into_iter().for_each(|name| store.remove(name));
+    for name in [NODE, OPERATOR_SECRET] {
+        store.remove(name);
+    }
     cluster.owner.uid = "second".to_owned();
     run_reconcile(&store, &cluster, &Observed::default()).await.unwrap();
 

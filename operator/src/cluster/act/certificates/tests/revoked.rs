@@ -94,7 +94,9 @@ async fn revocations_survive_an_older_ca_secret_and_expired_entries_are_dropped(
     }
 
     // The cluster is deleted and applied again.
-    [NODE, OTHER_NODE, OPERATOR_SECRET].iter().for_each(|name| store.remove(name));
+    for name in [NODE, OTHER_NODE, OPERATOR_SECRET].iter() {
+        store.remove(name);
+    }
     run_reconcile(&store, 2, &Observed::default()).await;
     assert_eq!(subjects(&store, NODE), ["CN=ada", "CN=bob"]);
 }

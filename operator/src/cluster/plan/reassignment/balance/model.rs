@@ -154,9 +154,10 @@ impl LoadModel {
             let Some(broker) = self.brokers.get_mut(id) else { continue };
             broker.disk = change(broker.disk, partition.load.size);
             broker.traffic = change(broker.traffic, if position == 0 { partition.load.traffic() } else { 0 });
-            match is_added {
-                true => broker.partitions.push(partition_index),
-                false => broker.partitions.retain(|other| *other != partition_index),
+            if is_added {
+                broker.partitions.push(partition_index);
+            } else {
+                broker.partitions.retain(|other| *other != partition_index);
             }
         }
     }

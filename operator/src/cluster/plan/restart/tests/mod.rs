@@ -107,9 +107,13 @@ fn record_snapshots(cluster: &ValidatedCluster, observed: &mut Observed) {
         });
         let snapshot: Vec<_> = snapshot.map(|(key, value)| (key.clone(), value.clone())).collect();
         let set = observed.stateful_sets.iter_mut().find(|set| set.name_any() == name);
-        set.into_iter().for_each(|set| set.annotations_mut().extend(snapshot.clone()));
+        if let Some(set) = set {
+            set.annotations_mut().extend(snapshot.clone());
+        }
         let map = observed.config_maps.iter_mut().find(|map| map.name_any() == name);
-        map.into_iter().for_each(|map| map.annotations_mut().extend(snapshot.clone()));
+        if let Some(map) = map {
+            map.annotations_mut().extend(snapshot);
+        }
     }
 }
 

@@ -23,7 +23,9 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
         fixture.apply(&update);
         let restarts: Vec<_> = fixture.plan().restarts.iter().map(|restart| restart.node.0).collect();
         assert_eq!(restarts, together.iter().map(|id| i32::try_from(*id).unwrap()).collect::<Vec<_>>());
-        together.iter().for_each(|id| fixture.make_unready(*id));
+        for id in together.iter() {
+            fixture.make_unready(*id);
+        }
     };
     let make_ready = |fixture: &mut RolloutFixture, id: usize| {
         fixture.observed.pods[id] = pod(&fixture.observed.stateful_sets[id].clone(), true);

@@ -122,9 +122,10 @@ impl Simulation {
     fn recreate_pod(&mut self, index: usize) {
         let mut new = pod(&self.fixture.observed.stateful_sets[index], false);
         new.metadata.creation_timestamp = Some(Time(self.fixture.observed.at));
-        match self.is_draining(index) {
-            true => make_unschedulable(&mut new),
-            false => new.spec = scheduled_on(kube_node(index)),
+        if self.is_draining(index) {
+            make_unschedulable(&mut new);
+        } else {
+            new.spec = scheduled_on(kube_node(index));
         }
         self.fixture.observed.pods[index] = new;
     }

@@ -63,7 +63,9 @@ fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
 #[test]
 fn restarts_stuck_voters_without_an_active_controller() {
     let mut fixture = cluster_with_change(three_nodes, more_partitions);
-    [1, 2].into_iter().for_each(|index| fixture.make_unready(index));
+    for index in [1, 2] {
+        fixture.make_unready(index);
+    }
     let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     for pod in &mut fixture.observed.pods {
         pod.metadata.creation_timestamp = Some(Time(created));
@@ -92,7 +94,9 @@ fn crashed_nodes_get_a_spec_change_immediately() {
 #[test]
 fn restarts_stuck_brokers_if_only_controllers_are_ready() {
     let mut fixture = cluster_with_change(dedicated_roles, more_partitions);
-    [0, 1].into_iter().for_each(|index| fixture.make_unready(index));
+    for index in [0, 1] {
+        fixture.make_unready(index);
+    }
     fixture.kafka_state = KafkaState::default();
     assert_eq!(written_ids(&fixture.plan()), [0]);
 }

@@ -51,7 +51,9 @@ fn group_configs_are_clamped_to_the_brokers_bounds() {
 fn the_assignor_respects_the_assignment_interval() {
     let measure_interval = |settings: &[(&str, &str)], config: Option<(&str, &str, &str)>| {
         let mut harness = shard(settings);
-        config.into_iter().for_each(|(group, key, value)| harness.set_config(group, key, value));
+        if let Some((group, key, value)) = config {
+            harness.set_config(group, key, value);
+        }
         harness.advance(20_000);
         harness.send(join_heartbeat("a")).unwrap();
 
@@ -90,9 +92,9 @@ fn the_assignor_runs_inline_if_offloading_is_disabled() {
     {
         let mut harness = shard(settings);
         harness.set_topics(&[("t", 6_000)]);
-        group_config
-            .into_iter()
-            .for_each(|value| harness.set_config("g", "consumer.assignor.offload.enable", value));
+        if let Some(value) = group_config {
+            harness.set_config("g", "consumer.assignor.offload.enable", value);
+        }
         assert_eq!((harness.send(join_heartbeat("a")).unwrap().epoch, harness.run_background_work()), (2, 0));
     }
 }

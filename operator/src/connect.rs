@@ -309,8 +309,9 @@ mod tests {
 
     #[test]
     fn workers_need_a_group_with_the_prefix_of_their_namespace() {
-        let rejection =
-            |view: &ClusterView, namespace, group| view.grant(namespace, group).err().map(|it| it.reason);
+        let rejection = |view: &ClusterView, namespace, group| {
+            view.grant(namespace, group).err().map(|it| it.reason.as_str())
+        };
         assert_eq!(view(None).tenant_prefixes().unwrap(), ["red."]);
         assert_eq!(rejection(&view(None), "red", "red.pipes"), None);
         assert_eq!(rejection(&view(None), "red", "blue.pipes"), Some("NotPermitted"));

@@ -2,7 +2,7 @@
 
 use anyhow::anyhow;
 use clap::{Parser, Subcommand};
-use ottla_api::connect::Plugin;
+use ottla_api::{connect::Plugin, reasons};
 use ottla_operator::{crd::yaml, run};
 use ottla_plugins::{Downloader, Limits, Network};
 use std::path::{Path, PathBuf};
@@ -28,6 +28,9 @@ enum Command {
         #[arg(long, requires = "directories")]
         check: bool,
     },
+    /// Print the reasons of conditions and events as JSON, for the manual
+    #[command(hide = true)]
+    Reasons,
     /// Download Kafka Connect plugins, as the init container of a worker does
     DownloadPlugins {
         /// Directory in which each plugin's own directory is replaced
@@ -59,6 +62,10 @@ fn main() -> anyhow::Result<()> {
             Ok(())
         }
         Command::Crds { directories, check: false } => yaml::write(&directories),
+        Command::Reasons => {
+            println!("{}", serde_json::to_string(&Vec::from_iter(reasons::tables()))?);
+            Ok(())
+        }
         Command::DownloadPlugins { directory, ca_file, plugins } => {
             // The last line of the log becomes the KafkaConnect's status, so there is no prefix or backtrace.
             if let Err(error) = download_plugins(&directory, ca_file, &plugins) {

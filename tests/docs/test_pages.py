@@ -68,22 +68,6 @@ def differences(problems):
     return [problem.split(": ")[1].partition(",")[0] for problem in problems]
 
 
-def test_reasons_must_agree_with_the_operator(repository):
-    source = """
-fn a() { degraded("Documented", x); let reason = "New"; event("Mentioned"); if phase == "Running" { set("Always".to_owned()) } }
-// "Commented"
-#[cfg(test)]
-mod tests {
-    fn b() { degraded("Tested", x) }
-}
-#[cfg(test)]
-mod model;
-"""
-    files = {"operator/src/a.rs": source, "operator/src/a/model.rs": 'degraded("Modeled")'}
-    found = names.check_reasons(repository(files | {names.CONDITIONS: "| `Documented`, `Old` | `New` |\n\nSee `Mentioned`."}))
-    assert differences(found) == ["add the reason New", "remove the reason Old"]
-
-
 def test_annotations_must_agree_with_the_source(repository):
     files = {
         "operator/src/a.rs": '"ottla.dev/a" "ottla.dev/internal" "ottla.dev/new"',

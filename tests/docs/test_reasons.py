@@ -2,45 +2,45 @@
 
 import pytest
 import reasons
+from reasons import Row
 from repository import SourceError
 
 pytestmark = pytest.mark.fast
 
-TABLE = r"""
-    // # Pods
-    // A pod is starting
-    // or stopping.
-    Reason::new("PodStarting", "Wait."),
-    Reason::new("PodTerminating", "Wait."),
-    // # Volumes
-    // A disk is full.
-    Reason::new(
-        "VolumeFull",
-        "Raise the \
-         \"size\".",
-    )
-    .then(NextStep::DescribePvcs),
-"""
-TEMPLATE = "## Pods\n\n{{cluster: Pods}}\n\n## Volumes\n\n{{cluster: Volumes}}\n"
+TABLES = {
+    "pods": [Row({"PodStarting": "POD_STARTING", "PodTerminating": "POD_TERMINATING"}, "A pod starts or stops.", "Wait.")],
+    "events": [Row({"VolumeGrown": "VOLUME_GROWN"}, "A PVC was expanded.", None)],
+}
 
 
-def generate(repository, table, template):
-    files = {f"{reasons.SOURCE}/cluster.rs": table, reasons.TEMPLATE: template}
-    return reasons.reference(repository(files))[reasons.PAGE]
+def generate(repository, template):
+    return reasons.reference(repository({reasons.TEMPLATE: template}), TABLES)[reasons.PAGE]
 
 
 def test_each_reason_has_its_meaning_and_advice_in_its_section(repository):
-    pods, volumes = generate(repository, TABLE, TEMPLATE).split("## Volumes")
+    pods, events = generate(repository, "## Pods\n\n{{pods}}\n\n## Events\n\n{{events}}\n").split("## Events")
 
-    assert "| `PodStarting`, `PodTerminating` | A pod is starting or stopping. | Wait. |" in pods
-    assert '| `VolumeFull` | A disk is full. | Raise the "size". |' in volumes
-
-
-def test_a_reason_without_a_meaning_fails(repository):
-    with pytest.raises(SourceError, match="add a comment above VolumeLost"):
-        generate(repository, TABLE + '    Reason::new("VolumeLost", "Restore it."),\n', TEMPLATE)
+    assert "| `PodStarting`, `PodTerminating` | A pod starts or stops. | Wait. |\n" in pods
+    assert "| `VolumeGrown` | A PVC was expanded. |\n" in events
 
 
-def test_a_section_that_the_page_lacks_fails(repository):
-    with pytest.raises(SourceError, match='must both have the table "cluster: Volumes"'):
-        generate(repository, TABLE, "{{cluster: Pods}}\n")
+def test_a_reason_needs_a_table_or_a_sentence(repository):
+    generate(repository, "{{pods}}\n\n`VolumeGrown` reports an expansion.\n")
+    with pytest.raises(SourceError, match='add the table "events", or describe VolumeGrown'):
+        generate(repository, "{{pods}}\n")
+
+
+def test_a_placeholder_needs_a_table(repository):
+    with pytest.raises(SourceError, match='has no table "volumes"'):
+        generate(repository, "{{pods}}\n{{events}}\n{{volumes}}\n")
+
+
+def test_a_reason_that_only_its_table_and_tests_name_is_unused(repository):
+    files = {
+        f"{reasons.SOURCE}/cluster.rs": "POD_STARTING POD_TERMINATING VOLUME_GROWN",
+        "operator/src/a.rs": "progressing(POD_STARTING, POD_TERMINATING_TIMEOUT)",
+        "operator/src/a/tests.rs": "POD_TERMINATING",
+        "crates/connect/src/a.rs": "event(VOLUME_GROWN)",
+    }
+    [problem] = reasons.check_unused(repository(files), TABLES)
+    assert "remove POD_TERMINATING," in problem

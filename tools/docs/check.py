@@ -8,6 +8,7 @@ from pathlib import Path
 import commands
 import links
 import names
+import reasons
 import words
 from repository import ROOT, Repository
 
@@ -21,7 +22,7 @@ def checks(binaries: Path) -> dict[str, Callable[[Repository], Iterator[str]]]:
         "summary": links.check_summary,
         "examples": lambda repository: examples.check(repository, commands.load(binaries)),
         "words": words.check,
-        "reasons": names.check_reasons,
+        "reasons": lambda repository: reasons.check_unused(repository, reasons.load(binaries)),
         "annotations": names.check_annotations,
         "environment": names.check_environment,
     }

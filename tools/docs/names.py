@@ -1,4 +1,4 @@
-"""Compares the handwritten lists of reasons, annotations and environment variables with the source, in both directions."""
+"""Compares the handwritten lists of annotations and environment variables with the source, in both directions."""
 
 import re
 from collections.abc import Iterator
@@ -6,30 +6,9 @@ from collections.abc import Iterator
 import pages
 from repository import Repository
 
-CONDITIONS = "docs/operations/conditions.md"
 ANNOTATIONS = "docs/reference/annotations.md"
 INTERNAL_ANNOTATIONS = "docs/dev/formats.md"
 ENVIRONMENT = "docs/reference/environment.md"
-
-REASON = r"[A-Z][a-z][A-Za-z]+"
-# A reason is a `&'static str`. This leaves out comparisons, the names of numbered constants, and strings for other fields.
-REASON_LITERAL = re.compile(rf'(?<![=!]= )(?<!\(\d, )(?<!\(\d\d, )"({REASON})"(?!\.to_owned|\.into)|reason: "({REASON})"')
-# Kubernetes' own values and the names of types.
-NOT_REASONS = set(
-    """
-    AlwaysAllow IfHealthyBudget IgnoreExtraneous ClusterIP LoadBalancer NodePort Opaque Retain
-    Bound Lost Pending Failed Warning True False Unknown Degraded ContainersReady PodScheduled Infeasible ResizeError
-    ConfigMap Current InBackup Outdated Unsupported
-    Complete Exported ExportOutdated NotExported Enforced None Partial Permissive Offline
-    CrashLoopBackOff CreateContainerConfigError CreateContainerError ErrImageNeverPull ErrImagePull ImagePullBackOff
-    InvalidImageName RunContainerError PersistentVolumeClaim SchedulingGated Service StatefulSet
-    KafkaCluster KafkaClusters KafkaTopic KafkaUser Signer TopicAuthorizationException User
-    Services Gateway Accepted ResolvedRefs Balanced Limited Measuring Moving Proposed Waiting
-    Connector ContainerCreating Error Exception Ingress NetworkPolicy OnDelete Parallel Pod PodInitializing
-    RuntimeDefault Secret StatusBody Allowlist Principal ConnectorClientConfigOverridePolicy
-    Always FallbackToLogsOnError OnFailure PodDisruptionBudget
-    """.split()
-)
 
 ANNOTATION = r"ottla\.dev/[a-z][a-z-]*"
 VARIABLE = r"[A-Z][A-Z0-9_]*[A-Z0-9]"
@@ -46,18 +25,6 @@ def compare(page: str, what: str, documented: set[str], required: set[str], know
 
 def find(pattern: str | re.Pattern[str], sources: dict[str, str]) -> set[str]:
     return {"".join(match.groups("")) for text in sources.values() for match in re.finditer(pattern, text)}
-
-
-def check_reasons(repository: Repository) -> Iterator[str]:
-    page = pages.read(repository, CONDITIONS)
-    used = find(REASON_LITERAL, repository.rust("operator/", "crates/connect/")) - NOT_REASONS
-    # The plugin has reasons of its own, and the conditions module has the default reasons and the condition types.
-    others = repository.rust("crates/kubectl/", "crates/api/src/conditions")
-    known = used | find(f'"({REASON})"', others)
-    documented = {it for it in page.table_keys() if re.fullmatch(REASON, it)}
-    hint = ". If it is not a reason, add it to NOT_REASONS in tools/docs/names.py"
-    in_sentences = {span for line, span in page.spans() if not page.text.splitlines()[line - 1].startswith("|")}
-    yield from compare(CONDITIONS, "reason", documented, used - in_sentences, known, hint)
 
 
 def check_annotations(repository: Repository) -> Iterator[str]:

@@ -1,73 +1,72 @@
-"""Generates the page of conditions from the tables in crates/api/src/reasons and the text in conditions.template."""
+"""Generates the page of conditions from the output of `ottla-operator reasons` and the text in conditions.template."""
 
+import json
 import re
+import subprocess
+from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 
 import pages
 from repository import Repository, SourceError
 
 SOURCE = "crates/api/src/reasons"
+USERS = ("operator/", "crates/")
 TEMPLATE = "tools/docs/conditions.template"
 PAGE = "../operations/conditions.md"  # the links in the advice are relative to this directory
 
-ENTRY = re.compile(
-    r"""
-    ^[ ]{4}//[ ]\#[ ](?P<heading>[^\n]*)
-    | (?P<comment>(?:^[ ]{4}//[^\n]*\n)*) ^[ ]{4}Reason::new\(\s*"(?P<name>\w+)",\s*"(?P<advice>(?:[^"\\]|\\.)*)"
-    """,
-    re.M | re.S | re.X,
-)
 PLACEHOLDER = re.compile(r"^\{\{(.*)\}\}$", re.M)
 
 
-@dataclass
-class ReasonRow:
-    names: list[str]
+@dataclass(frozen=True)
+class Row:
+    constants: dict[str, str]  # by reason
     meaning: str
-    advice: str
+    advice: str | None
 
 
-def string_value(literal: str) -> str:
-    """The value of a Rust string literal that has only line continuations and escaped quotes or backslashes."""
-    return re.sub(r"\\(.)", r"\1", re.sub(r"\\\n\s*", "", literal))
+type Tables = dict[str, list[Row]]
 
 
-def tables(module: str, source: str) -> dict[str, list[ReasonRow]]:
-    """The rows by placeholder: the module's name, followed by the heading if it has headings."""
-    found: dict[str, list[ReasonRow]] = {}
-    placeholder = module
-
-    for entry in ENTRY.finditer(source):
-        if entry["heading"]:
-            placeholder = f"{module}: {entry['heading']}"
-            continue
-
-        rows = found.setdefault(placeholder, [])
-        meaning = " ".join(line.removeprefix("    //").strip() for line in entry["comment"].splitlines())
-        advice = string_value(entry["advice"])
-        if meaning:
-            rows.append(ReasonRow([entry["name"]], meaning, advice))
-        elif rows and rows[-1].advice == advice:
-            rows[-1].names.append(entry["name"])
-        else:
-            raise SourceError(f"{SOURCE}/{module}.rs: add a comment above {entry['name']} that says what it means")
-    return found
+def load(binaries: Path) -> Tables:
+    output = subprocess.run([binaries / "ottla-operator", "reasons"], check=True, stdout=subprocess.PIPE, timeout=60).stdout
+    tables: Tables = {}
+    for table in json.loads(output):
+        for row in table["rows"]:
+            constants = {entry["reason"]: entry["constant"] for entry in row["entries"]}
+            tables.setdefault(table["name"], []).append(Row(constants, row["meaning"], row["advice"]))
+    return tables
 
 
-def render(rows: list[ReasonRow]) -> str:
-    cells = ([", ".join(map(pages.code, row.names)), row.meaning, row.advice] for row in rows)
-    return pages.table(["Reason", "Meaning", "What to do"], cells)
+def render(rows: list[Row]) -> str:
+    cells = [[", ".join(map(pages.code, row.constants)), row.meaning, row.advice or ""] for row in rows]
+    if any(row.advice for row in rows):
+        return pages.table(["Reason", "Meaning", "What to do"], cells)
+    return pages.table(["Reason", "Meaning"], (row[:2] for row in cells))
 
 
-def reference(repository: Repository) -> dict[str, str]:
-    found: dict[str, list[ReasonRow]] = {}
-    for name in repository.files:
-        if match := re.fullmatch(rf"{SOURCE}/(?!mod\.rs)(\w+)\.rs", name):
-            found |= tables(match[1], repository.read(name))
+def check_template(template: str, tables: Tables) -> None:
+    """A table needs no placeholder if the text names each of its reasons."""
+    placeholders = set(PLACEHOLDER.findall(template))
+    if unknown := placeholders - set(tables):
+        raise SourceError(f'{TEMPLATE}: {SOURCE} has no table "{min(unknown)}"')
 
+    for name in sorted(set(tables) - placeholders):
+        if missing := [it for row in tables[name] for it in row.constants if pages.code(it) not in template]:
+            raise SourceError(f'{TEMPLATE}: add the table "{name}", or describe {", ".join(missing)} in the text')
+
+
+def reference(repository: Repository, tables: Tables) -> dict[str, str]:
     template = repository.read(TEMPLATE)
-    if unmatched := set(found) ^ set(PLACEHOLDER.findall(template)):
-        raise SourceError(f'{TEMPLATE} and {SOURCE} must both have the table "{min(unmatched)}"')
-
-    text = PLACEHOLDER.sub(lambda placeholder: render(found[placeholder[1]]), template)
+    check_template(template, tables)
+    text = PLACEHOLDER.sub(lambda placeholder: render(tables[placeholder[1]]), template)
     return {PAGE: pages.generated("Conditions and events", f"{SOURCE} and {TEMPLATE}", text)}
+
+
+def check_unused(repository: Repository, tables: Tables) -> Iterator[str]:
+    """The compiler does not report a public constant that no crate uses."""
+    sources = (text for name, text in repository.rust(*USERS).items() if not name.startswith(SOURCE))
+    words = set(re.findall(r"\w+", "\n".join(sources)))
+    constants = {constant for rows in tables.values() for row in rows for constant in row.constants.values()}
+    for constant in sorted(constants - words):
+        yield f"{SOURCE}: remove {constant}, which nothing uses"

@@ -20,8 +20,11 @@ import crds
 
 
 def generate(repository: Repository, binaries: Path | None) -> dict[str, str]:
-    pages = commands.reference(binaries) if binaries else {}
-    for generator in (crds, properties, store_properties, metrics, helm_values, reasons):
+    pages: dict[str, str] = {}
+    if binaries:
+        pages |= commands.reference(binaries)
+        pages |= reasons.reference(repository, reasons.load(binaries))
+    for generator in (crds, properties, store_properties, metrics, helm_values):
         pages |= generator.reference(repository)
     return pages
 
@@ -38,7 +41,7 @@ def drift(directory: Path, pages: dict[str, str]) -> Iterator[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    help = "directory with ottla-broker, ottla-operator and ottla-tools. Without it, the pages of commands are skipped"
+    help = "directory with ottla-broker, ottla-operator and ottla-tools. Without it, the pages that need them are skipped"
     parser.add_argument("binaries", type=Path, nargs="?", help=help)
     parser.add_argument("--check", action="store_true")
     arguments = parser.parse_args()

@@ -6,6 +6,10 @@
 //! stays `True`, and its `observedGeneration` stays at the last fully applied spec. `kubectl wait` checks
 //! that generation, so it keeps waiting. Helm and Flux ignore it, so `Reconciling` is `True` meanwhile.
 
+use crate::reasons::{
+    AS_EXPECTED, Reason,
+    cluster::{BACKUP_EXISTS, BACKUP_UNCHECKED, READY, RESTORE_REFUSED},
+};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
@@ -82,8 +86,8 @@ impl ConditionType {
 /// The result of a reconciliation. It determines `Ready`, `Progressing` and `Degraded`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// One CamelCase word.
-    pub reason: &'static str,
+    /// The reason of `Ready`, and of the other conditions while they are `True`.
+    pub reason: Reason,
     /// Human-readable explanation that names the affected field or object.
     pub message: String,
     /// The resulting state of the resource.
@@ -124,22 +128,22 @@ impl State {
 impl Outcome {
     /// Ready, with nothing left to do.
     pub fn ready(message: impl Into<String>) -> Self {
-        Self { reason: "Ready", message: message.into(), state: State::Ready }
+        Self { reason: READY, message: message.into(), state: State::Ready }
     }
 
     /// Not ready yet, but making progress.
-    pub fn progressing(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn progressing(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), state: State::Progressing }
     }
 
     /// Degraded. `serving` is whether the resource is still available with its previous spec.
-    pub fn degraded(reason: &'static str, message: impl Into<String>, serving: bool) -> Self {
+    pub fn degraded(reason: Reason, message: impl Into<String>, serving: bool) -> Self {
         let state = if serving { State::ReadyDegraded } else { State::Degraded };
         Self { reason, message: message.into(), state }
     }
 
     /// Degraded although the whole spec is applied, so that Helm, Flux and `kubectl wait` do not wait.
-    pub fn warning(reason: &'static str, message: impl Into<String>) -> Self {
+    pub fn warning(reason: Reason, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), state: State::ReadyWithWarning }
     }
 
@@ -167,7 +171,7 @@ impl Outcome {
         let progressing = matches!(self.state, State::ReadyProgressing | State::Progressing);
         let degraded = self.state.is_degraded();
         let condition = |type_, is_true, has_reason| {
-            let why = if has_reason { (self.reason, self.message.clone()) } else { AS_EXPECTED };
+            let why = if has_reason { (self.reason, self.message.clone()) } else { NO_PROBLEM };
             condition(type_, is_true, why, previous, generation, now)
         };
 
@@ -197,12 +201,12 @@ impl Outcome {
     }
 }
 
-const AS_EXPECTED: (&str, String) = ("AsExpected", String::new());
+const NO_PROBLEM: (Reason, String) = (AS_EXPECTED, String::new());
 
 fn condition(
     type_: ConditionType,
     is_true: bool,
-    (reason, message): (&str, String),
+    (reason, message): (Reason, String),
     previous: &[Condition],
     generation: Option<i64>,
     now: Timestamp,
@@ -213,7 +217,7 @@ fn condition(
     Condition {
         type_: type_.as_str().to_owned(),
         status: status.to_owned(),
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message,
         observed_generation: generation,
         last_transition_time: unchanged.map_or(Time(now), |c| c.last_transition_time.clone()),
@@ -224,12 +228,12 @@ fn condition(
 pub fn build(
     type_: ConditionType,
     is_true: bool,
-    why: Option<(&'static str, String)>,
+    why: Option<(Reason, String)>,
     previous: &[Condition],
     generation: Option<i64>,
     now: Timestamp,
 ) -> Condition {
-    condition(type_, is_true, why.unwrap_or(AS_EXPECTED), previous, generation, now)
+    condition(type_, is_true, why.unwrap_or(NO_PROBLEM), previous, generation, now)
 }
 
 /// Copies the conditions of `previous` whose types are missing from `conditions`.
@@ -264,7 +268,7 @@ pub fn find(type_: ConditionType, conditions: &[Condition]) -> Option<&Condition
 }
 
 /// Whether the condition is present, is not `True`, and has this reason.
-pub fn is_false_with_reason(type_: ConditionType, reason: &str, conditions: &[Condition]) -> bool {
+pub fn is_false_with_reason(type_: ConditionType, reason: Reason, conditions: &[Condition]) -> bool {
     find(type_, conditions).is_some_and(|c| c.status != "True" && c.reason == reason)
 }
 
@@ -277,7 +281,8 @@ pub fn is_true(type_: ConditionType, conditions: &[Condition]) -> bool {
 /// restore.
 pub fn reports_hold(type_: &str, reason: &str) -> bool {
     // Other conditions also have `RestoreRefused` if the cluster has data.
-    matches!((type_, reason), (_, "BackupExists" | "BackupUnchecked") | ("Restored", "RestoreRefused"))
+    let is_refused = type_ == ConditionType::Restored.as_str() && reason == RESTORE_REFUSED;
+    is_refused || reason == BACKUP_EXISTS || reason == BACKUP_UNCHECKED
 }
 
 /// The generation of the last fully applied spec, from the `Ready` condition.
@@ -312,6 +317,7 @@ pub fn is_abnormal(condition: &Condition) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reasons::cluster::{ADDRESS_PENDING, INVALID_SPEC, POD_STARTING};
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
@@ -320,15 +326,15 @@ mod tests {
     #[test]
     fn repeating_an_outcome_leaves_the_conditions_unchanged() {
         let first =
-            Outcome::progressing("PodsStarting", "waiting for pod a-0").conditions(&[], Some(1), at(10));
+            Outcome::progressing(POD_STARTING, "waiting for pod a-0").conditions(&[], Some(1), at(10));
         let second =
-            Outcome::progressing("PodsStarting", "waiting for pod a-0").conditions(&first, Some(1), at(99));
+            Outcome::progressing(POD_STARTING, "waiting for pod a-0").conditions(&first, Some(1), at(99));
         assert_eq!(first, second);
     }
 
     #[test]
     fn only_changed_conditions_get_a_new_transition_time() {
-        let first = Outcome::progressing("PodsStarting", "x").conditions(&[], Some(1), at(10));
+        let first = Outcome::progressing(POD_STARTING, "x").conditions(&[], Some(1), at(10));
         let second = Outcome::ready("all nodes serve").conditions(&first, Some(1), at(99));
 
         assert!(is_ready(&second) && !is_ready(&first));
@@ -338,15 +344,14 @@ mod tests {
 
     #[test]
     fn a_degraded_resource_can_stay_ready() {
-        let conditions =
-            Outcome::degraded("InvalidSpec", "spec.config[a]", true).conditions(&[], None, at(1));
+        let conditions = Outcome::degraded(INVALID_SPEC, "spec.config[a]", true).conditions(&[], None, at(1));
         let status: Vec<_> = conditions.iter().map(|c| c.status.as_str()).collect();
         assert_eq!(status, ["True", "False", "True"]);
     }
 
     #[test]
     fn ready_reports_the_last_applied_generation() {
-        let state = |state| Outcome { reason: "x", message: String::new(), state };
+        let state = |state| Outcome { reason: POD_STARTING, message: String::new(), state };
         let mut conditions = state(State::Progressing).conditions(&[], Some(1), at(1));
         let mut after = |next, generation| {
             conditions = state(next).conditions(&conditions, Some(generation), at(2));
@@ -383,17 +388,17 @@ mod tests {
             (State::ReadyWithWarning, 5, false),
             (State::Degraded, 6, false),
         ] {
-            let outcome = Outcome { reason: "Why", message: String::new(), state };
+            let outcome = Outcome { reason: POD_STARTING, message: String::new(), state };
             conditions = outcome.conditions(&conditions, Some(generation), at(1));
 
             let found = find(ConditionType::Reconciling, &conditions).map(|it| (&*it.status, &*it.reason));
-            assert_eq!(found, expected.then_some(("True", "Why")), "{state:?} at {generation}");
+            assert_eq!(found, expected.then_some(("True", "PodStarting")), "{state:?} at {generation}");
         }
     }
 
     #[test]
     fn a_resource_that_recovers_while_its_spec_is_rejected_is_ready_for_the_earlier_one() {
-        let rejected = |is_serving| Outcome::degraded("InvalidSpec", "spec.config[a]", is_serving);
+        let rejected = |is_serving| Outcome::degraded(INVALID_SPEC, "spec.config[a]", is_serving);
         let down = rejected(false).conditions_with_spec_in_effect(&[], Some(3), Some(2), at(1));
         assert_eq!(applied_generation(&down), Some(3));
 
@@ -405,7 +410,7 @@ mod tests {
     #[test]
     fn a_specific_condition_is_carried_over_until_replaced() {
         let listeners_ready = |problem: Option<&str>, previous: &[Condition], second| {
-            let problem = problem.map(|message| ("AddressPending", message.to_owned()));
+            let problem = problem.map(|message| (ADDRESS_PENDING, message.to_owned()));
             let is_resolved = problem.is_none();
             super::build(
                 ConditionType::ListenersReady,

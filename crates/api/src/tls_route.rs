@@ -1,6 +1,8 @@
 //! The Gateway API's `TLSRoute`, as far as the operator writes and reads it. Its CRD is not Ottla's.
 
 use super::cluster::ParentRef;
+use crate::reasons::Reason;
+use crate::reasons::cluster::{ROUTE_PENDING, ROUTE_REJECTED};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, ResourceExt};
 use serde::{Deserialize, Serialize};
@@ -45,7 +47,7 @@ struct ParentStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteProblem {
     /// The reason of the condition `ListenersReady`.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The route's name, unless the problem is common to all routes.
     pub route: Option<String>,
     /// The cause, including the Gateway's message if there is one.
@@ -87,7 +89,7 @@ impl TlsRoute {
         Some(RouteProblem { reason, route: Some(self.name_any()), cause, is_accepted })
     }
 
-    fn unmet_condition(&self, parent: &ParentRef, type_: &str) -> Option<(&'static str, String)> {
+    fn unmet_condition(&self, parent: &ParentRef, type_: &str) -> Option<(Reason, String)> {
         // Controllers may fill in defaults when they repeat the reference.
         let identity = |reference: &ParentRef| {
             let kind = reference.kind.clone().unwrap_or_else(|| "Gateway".to_owned());
@@ -120,10 +122,10 @@ impl TlsRoute {
         match current_condition.map(|condition| (condition.status.as_str(), condition)) {
             Some(("True", _)) => None,
             Some(("False", condition)) if condition.reason != "Pending" => Some((
-                "RouteRejected",
+                ROUTE_REJECTED,
                 format!("{parent} reports {type_}=False ({}: {})", condition.reason, condition.message),
             )),
-            _ => Some(("RoutePending", format!("waiting for {parent} to report {type_}"))),
+            _ => Some((ROUTE_PENDING, format!("waiting for {parent} to report {type_}"))),
         }
     }
 }
@@ -146,7 +148,7 @@ mod tests {
         serde_json::from_value::<TlsRoute>(route)
             .unwrap()
             .problem()
-            .map(|problem| (problem.reason, problem.is_accepted))
+            .map(|problem| (problem.reason.as_str(), problem.is_accepted))
     }
 
     #[test]

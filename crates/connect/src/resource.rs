@@ -6,6 +6,7 @@ use ottla_api::{
     KafkaConnect, KafkaConnector,
     conditions::{Outcome, State},
     connect::names::FINALIZER,
+    reasons::connect::INVALID_SPEC,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -42,7 +43,7 @@ impl<K: DeserializeOwned + ResourceExt> Parsed<K> {
 
     /// Fails if the spec did not parse.
     pub fn check(&self) -> Result<(), Outcome> {
-        self.spec_error.as_ref().map_or(Ok(()), |error| Err(Outcome::degraded("InvalidSpec", error, false)))
+        self.spec_error.as_ref().map_or(Ok(()), |error| Err(Outcome::degraded(INVALID_SPEC, error, false)))
     }
 
     pub fn is_terminating(&self) -> bool {

@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use ottla_api::names::OWNER;
+use ottla_api::reasons::Reason;
+use ottla_api::reasons::tenant::{ACCESS_WITHDRAWN, PREFIX_OVERLAPS};
+use ottla_api::reasons::topic::{CONFIG_WITHHELD, CONFLICT, TOPIC_EXISTS};
 use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 use serde_json::{Map, Value};
@@ -17,7 +20,7 @@ use crate::portable::with_explicit_group;
 
 /// Condition reasons of rejected resources. Such a resource has no effect now, but could take effect in a
 /// restored cluster.
-const REJECTION_REASONS: [&str; 3] = ["Conflict", "PrefixOverlaps", "TopicExists"];
+const REJECTION_REASONS: [Reason; 3] = [CONFLICT, PREFIX_OVERLAPS, TOPIC_EXISTS];
 
 /// What is known about a cluster's members so far.
 #[derive(Debug)]
@@ -93,7 +96,7 @@ pub(crate) fn with_export_annotations(member: &Value, now: Option<Timestamp>) ->
     }
 
     // Keep the old export time while a part of that export is withheld. A newer time would apply it.
-    if !has_reason(member, "AccessWithdrawn") && !has_reason(member, "ConfigWithheld") {
+    if !has_reason(member, ACCESS_WITHDRAWN) && !has_reason(member, CONFIG_WITHHELD) {
         match now {
             Some(now) => annotate(&mut annotated, EXPORTED_AT, &format!("{now:.3}")),
             None => drop(remove(&mut annotated, "/metadata/annotations", EXPORTED_AT)),
@@ -127,7 +130,7 @@ fn exclusion_reason(member: &Value, owned_topics: &BTreeSet<String>) -> Option<S
         let access = if kind(member) == USER { ". Its access may still be in the backup" } else { "" };
         return Some(format!("it is being deleted{access}"));
     }
-    if let Some(reason) = REJECTION_REASONS.iter().find(|reason| has_reason(member, reason)) {
+    if let Some(reason) = REJECTION_REASONS.iter().find(|reason| has_reason(member, **reason)) {
         return Some(format!("it is rejected with {reason}. Correct or delete it"));
     }
     if kind(member) != TOPIC || is_in_effect(member) {

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ottla_api::reasons::Reason;
 use serde_json::{Map, Value};
 
 /// The kind `KafkaCluster`.
@@ -85,7 +86,7 @@ pub fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
 }
 
 /// Whether one of its conditions has this reason.
-pub fn has_reason(object: &Value, reason: &str) -> bool {
+pub fn has_reason(object: &Value, reason: Reason) -> bool {
     list(object, "/status/conditions").iter().any(|condition| text(condition, "/reason") == reason)
 }
 

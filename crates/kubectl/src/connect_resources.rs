@@ -8,6 +8,8 @@ use serde_json::Value;
 use crate::kubectl::Kubectl;
 use crate::object::{CONNECT, CONNECTOR, kind, list, name, text};
 use crate::terminal::table;
+use ottla_api::reasons::cluster::READY;
+use ottla_api::reasons::connect::NOT_SEEN;
 
 pub const CONNECTS: &str = "kafkaconnects.ottla.dev";
 pub const CONNECTORS: &str = "kafkaconnectors.ottla.dev";
@@ -64,7 +66,7 @@ pub fn is_connector_of(connector: &Value, connect: &Value) -> bool {
 pub fn format(objects: &[Value]) -> String {
     let row = |connect: &Value| {
         let connectors = Vec::from_iter(objects.iter().filter(|object| is_connector_of(object, connect)));
-        let ready = connectors.iter().filter(|connector| state(connector) == "Ready").count();
+        let ready = connectors.iter().filter(|connector| state(connector) == READY).count();
         [
             format!("{}/{}", namespace(connect), name(connect)),
             text(connect, "/status/readyWorkers").to_owned(),
@@ -76,7 +78,7 @@ pub fn format(objects: &[Value]) -> String {
 
     // Those with problems come first.
     let mut rows = Vec::from_iter(objects.iter().filter(|object| kind(object) == CONNECT).map(row));
-    rows.sort_by_key(|[.., state]| state == "Ready");
+    rows.sort_by_key(|[.., state]| *state == READY);
     let more = rows.len().saturating_sub(MAX_ROWS);
     rows.truncate(MAX_ROWS);
 
@@ -105,7 +107,7 @@ fn namespace(object: &Value) -> &str {
 fn state(object: &Value) -> &str {
     let ready =
         list(object, "/status/conditions").iter().find(|condition| text(condition, "/type") == "Ready");
-    ready.map_or("NotSeen", |condition| text(condition, "/reason"))
+    ready.map_or(NOT_SEEN.as_str(), |condition| text(condition, "/reason"))
 }
 
 #[cfg(test)]

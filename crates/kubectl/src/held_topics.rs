@@ -3,12 +3,11 @@
 //! explains how to proceed.
 
 use ottla_api::names;
+use ottla_api::reasons::cluster::TOPIC_DELETION_HELD;
 use serde::Deserialize;
 
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-
-pub const REASON: &str = "TopicDeletionHeld";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -23,7 +22,8 @@ pub fn message(kubectl: &Kubectl, cluster: &Cluster) -> Option<String> {
         return None;
     }
 
-    let fields = format!("--field-selector=involvedObject.uid={},reason={REASON}", cluster.metadata.uid);
+    let fields =
+        format!("--field-selector=involvedObject.uid={},reason={TOPIC_DELETION_HELD}", cluster.metadata.uid);
     let events: Vec<Event> = kubectl.list(&["events", &fields]).unwrap_or_default();
     let latest = events.into_iter().max_by(|a, b| a.event_time.cmp(&b.event_time));
 

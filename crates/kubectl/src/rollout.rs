@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use ottla_api::cluster::pauses_reconciliation;
 use ottla_api::names;
+use ottla_api::reasons::cluster::{PAUSED, PAUSING};
 use ottla_api::rollout::PlanStatus;
 
 use super::cluster::{Cluster, Metadata, Pod};
@@ -44,7 +45,7 @@ impl Restart {
             .status
             .conditions
             .iter()
-            .any(|condition| matches!(&*condition.reason, "Paused" | "Pausing"))
+            .any(|condition| condition.reason == PAUSED || condition.reason == PAUSING)
         {
             bail!(
                 "KafkaCluster {} is hibernated; to start it, set spec.mode to running",

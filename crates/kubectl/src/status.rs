@@ -3,6 +3,7 @@
 use ottla_api::KafkaTenant;
 use ottla_api::cluster::RestoreStatus;
 use ottla_api::conditions::{self, ConditionType};
+use ottla_api::reasons::cluster::{NOT_SEEN, PAUSED, PAUSING, READY};
 use ottla_api::rollout::PlanStatus;
 
 use super::cluster::Cluster;
@@ -73,17 +74,17 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
 
 /// Uses the status, because the mode of a rejected spec is not in effect.
 fn hibernation(cluster: &Cluster) -> Option<&'static str> {
-    match conditions::find(ConditionType::Ready, &cluster.status.conditions)?.reason.as_str() {
-        "Paused" => Some("is hibernated"),
-        "Pausing" => Some("is hibernating"),
-        _ => None,
+    let ready = conditions::find(ConditionType::Ready, &cluster.status.conditions)?;
+    if ready.reason == PAUSED {
+        return Some("is hibernated");
     }
+    (ready.reason == PAUSING).then_some("is hibernating")
 }
 
 /// The tenants with problems come first.
 fn format_tenants(tenants: &[KafkaTenant]) -> String {
     let mut rows: Vec<_> = tenants.iter().map(tenant_row).collect();
-    rows.sort_by_key(|[.., state]| state == "Ready");
+    rows.sort_by_key(|[.., state]| *state == READY);
     rows.truncate(MAX_TENANTS);
 
     let output = table(["TENANT", "PREFIX", "TOPICS", "PARTITIONS", "USERS", "STATE"], rows);
@@ -109,7 +110,7 @@ fn tenant_row(tenant: &KafkaTenant) -> [String; 6] {
         format_usage(usage.map(|usage| usage.topics), tenant.limits().topics),
         format_usage(usage.map(|usage| usage.partitions), tenant.limits().partitions),
         format_usage(usage.map(|usage| usage.users), tenant.limits().users),
-        ready.map_or("NotSeen", |condition| condition.reason.as_str()).to_owned(),
+        ready.map_or(NOT_SEEN.as_str(), |condition| condition.reason.as_str()).to_owned(),
     ]
 }
 

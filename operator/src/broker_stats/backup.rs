@@ -6,7 +6,17 @@
 
 use crate::{clock, context::stats::BackupHealth};
 use jiff::Timestamp;
-use ottla_api::cluster::{RestoreStatus, RetentionHoldStatus};
+use ottla_api::{
+    cluster::{RestoreStatus, RetentionHoldStatus},
+    reasons::{
+        Reason,
+        cluster::{
+            AUDIT_FAILING, BACKUP_BEHIND, BACKUP_FAILING, BACKUP_FENCED, BACKUP_MEMORY_LOW, BACKUP_PENDING,
+            CLOCK_SKEW, COLLECTION_FAILING, PACKS_MISSING, POINT_IN_FUTURE, POINTS_DAMAGED,
+            STORE_CHECK_FAILING,
+        },
+    },
+};
 use ottla_backup::{
     BackupError,
     protocol::{BackupStatus, ProblemKind},
@@ -21,16 +31,16 @@ const MAX_MESSAGE_CHARS: usize = 700;
 /// The maximum length of each list in the status.
 const MAX_ITEMS: usize = 100;
 /// The reasons of `BackupHealthy`, the most urgent first.
-const MAINTENANCE_REASONS: [(ProblemKind, &str); 5] = [
-    (ProblemKind::PointsDamaged, "PointsDamaged"),
-    (ProblemKind::WrongClock, "ClockSkew"),
-    (ProblemKind::CollectionFailing, "CollectionFailing"),
-    (ProblemKind::AuditFailing, "AuditFailing"),
-    (ProblemKind::LowMemory, "BackupMemoryLow"),
+const MAINTENANCE_REASONS: [(ProblemKind, Reason); 5] = [
+    (ProblemKind::PointsDamaged, POINTS_DAMAGED),
+    (ProblemKind::WrongClock, CLOCK_SKEW),
+    (ProblemKind::CollectionFailing, COLLECTION_FAILING),
+    (ProblemKind::AuditFailing, AUDIT_FAILING),
+    (ProblemKind::LowMemory, BACKUP_MEMORY_LOW),
 ];
 
 /// A condition's reason and message.
-type Problem = (&'static str, String);
+type Problem = (Reason, String);
 
 /// Computes the backup's health. `interval` is the time between restore points, and `old` is the previous
 /// result.
@@ -84,21 +94,21 @@ fn restore_point_problem(
 ) -> Option<Problem> {
     let reported_message = |kind: ProblemKind| coordinator?.problems.get(&kind).map(truncate_message);
     let error = coordinator.and_then(|report| report.problem.as_ref());
-    let failure = error.map(|error| ("BackupFailing", truncate_message(error)));
+    let failure = error.map(|error| (BACKUP_FAILING, truncate_message(error)));
     match error {
-        Some(error @ BackupError::Fenced(_)) => return Some(("BackupFenced", truncate_message(error))),
+        Some(error @ BackupError::Fenced(_)) => return Some((BACKUP_FENCED, truncate_message(error))),
         Some(BackupError::Refused(_) | BackupError::Damaged(_)) => return failure,
         _ => {}
     }
 
     if let Some(message) = reported_message(ProblemKind::StoreCheckFailing) {
-        return Some(("StoreCheckFailing", message));
+        return Some((STORE_CHECK_FAILING, message));
     }
 
     let Some(newest) = newest else {
         let message = reported_message(ProblemKind::NoCompletePoint)
             .unwrap_or_else(|| "no broker has reported a restore point yet".to_owned());
-        return failure.or(Some(("BackupPending", message)));
+        return failure.or(Some((BACKUP_PENDING, message)));
     };
 
     if clock::is_in_future(newest, now) {
@@ -106,16 +116,16 @@ fn restore_point_problem(
             "the newest restore point, {newest:.0}, is in the future: synchronize the clocks of the \
              Kubernetes nodes that run the brokers and the operator"
         );
-        return Some(("PointInFuture", message));
+        return Some((POINT_IN_FUTURE, message));
     }
 
     let is_old = now.duration_since(newest).unsigned_abs() > TOLERATED_DELAY + 2 * interval;
     let lag_message = is_old.then(|| format!("the newest restore point is from {newest:.0}"));
     if let Some(message) = lag_message.or_else(|| reported_message(ProblemKind::StalePoint)) {
-        return failure.or(Some(("BackupBehind", message)));
+        return failure.or(Some((BACKUP_BEHIND, message)));
     }
 
-    reported_message(ProblemKind::MissingPacks).map(|message| ("PacksMissing", message))
+    reported_message(ProblemKind::MissingPacks).map(|message| (PACKS_MISSING, message))
 }
 
 /// The most urgent reason, with the messages of all problems.
@@ -214,7 +224,7 @@ mod tests {
 
     #[test]
     fn tolerates_a_transient_failure_but_not_a_persistent_one() {
-        let reason = |health: BackupHealth| health.problem.map(|problem| problem.0);
+        let reason = |health: BackupHealth| health.problem.map(|problem| problem.0.as_str());
         let transient = || Some(BackupError::unavailable("no leader"));
         assert_eq!(reason(health_after(0, None, None, None)), Some("BackupPending"));
         assert_eq!(reason(health_after(130, Some(POINT), transient(), None)), None);
@@ -280,12 +290,12 @@ mod tests {
             let unhealthy = health_of(&[coordinator_with(&[kind])], None);
             assert!(is_due(&healthy, &unhealthy, Duration::ZERO));
             assert_eq!(health_of(&[], Some(&unhealthy)).maintenance_problem, unhealthy.maintenance_problem);
-            assert_eq!(unhealthy.problem.map(|problem| problem.0), current);
-            assert_eq!(unhealthy.maintenance_problem.map(|problem| problem.0), maintenance);
+            assert_eq!(unhealthy.problem.map(|problem| problem.0.as_str()), current);
+            assert_eq!(unhealthy.maintenance_problem.map(|problem| problem.0.as_str()), maintenance);
         }
 
         let empty = BackupStatus { newest_point: None, ..coordinator_with(&[ProblemKind::NoCompletePoint]) };
-        assert_eq!(health_of(&[empty], None).problem, Some(("BackupPending", "NoCompletePoint".to_owned())));
+        assert_eq!(health_of(&[empty], None).problem, Some((BACKUP_PENDING, "NoCompletePoint".to_owned())));
     }
 
     #[test]

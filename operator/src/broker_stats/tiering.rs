@@ -1,7 +1,11 @@
 //! Combines the brokers' reports on the object store, and limits how often they change the status.
 
 use crate::context::stats::StoreHealth;
-use ottla_api::{cluster::StoreUsage, names};
+use ottla_api::{
+    cluster::StoreUsage,
+    names,
+    reasons::cluster::{STORE_PENDING, STORE_UNREACHABLE},
+};
 use ottla_client::admin::{StoreState, TieringReport};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,16 +24,16 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
     let is_owner_known = fenced.or(first(StoreState::Ready)).is_some();
 
     let unreachable = match (first(StoreState::Unreachable), first(StoreState::Off)) {
-        (Some(broker), _) => Some(("StoreUnreachable", message(broker))),
+        (Some(broker), _) => Some((STORE_UNREACHABLE, message(broker))),
         (_, Some((id, _))) => Some((
-            "StorePending",
+            STORE_PENDING,
             format!(
                 "broker {id} runs without tiered storage: it has not restarted yet, or its release is too old"
             ),
         )),
         // A broker that has just restarted does not change the condition.
         _ if is_owner_known => None,
-        _ => Some(("StorePending", message(reports.first_key_value()?))),
+        _ => Some((STORE_PENDING, message(reports.first_key_value()?))),
     };
 
     let fenced = fenced.map(|broker| {
@@ -105,7 +109,7 @@ mod tests {
     #[test]
     fn one_failing_broker_sets_the_condition_and_a_restarting_one_does_not() {
         let unreachable = |states: &[_]| health_of(states, "denied", 0).unreachable;
-        assert_eq!(unreachable(&[Ready, Unreachable]), Some(("StoreUnreachable", "broker 1: denied".into())));
+        assert_eq!(unreachable(&[Ready, Unreachable]), Some((STORE_UNREACHABLE, "broker 1: denied".into())));
         assert_eq!(unreachable(&[Ready, Checking]), None);
         assert_eq!(unreachable(&[Ready, Off]).unwrap().0, "StorePending");
         assert_eq!(unreachable(&[Checking]).unwrap().0, "StorePending");

@@ -24,6 +24,7 @@ use ottla_api::{
     },
     conditions::{Outcome, State},
     names,
+    reasons::cluster::{ADOPTING, AWAITING_COMMIT, SECRET_UNUSABLE},
 };
 use std::{collections::BTreeSet, time::Duration};
 
@@ -61,7 +62,7 @@ pub(super) async fn reconcile(
     addresses::update_advertised(&cluster, &desired_addresses, applied.certificates.operator.as_ref()).await;
 
     let outcome = match applied.certificates.secret_errors.first() {
-        Some(problem) => Outcome::degraded("SecretUnusable", problem.clone(), false),
+        Some(problem) => Outcome::degraded(SECRET_UNUSABLE, problem.clone(), false),
         None => outcome(&cluster, observed),
     };
     let status = KafkaClusterStatus {
@@ -150,11 +151,11 @@ fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {
         let failure =
             observed.pod_failures.values().next().map(|failure| format!("; {failure}")).unwrap_or_default();
         return Outcome::progressing(
-            "Adopting",
+            ADOPTING,
             format!("{running} of {all} nodes are adopted and ready{failure}"),
         );
     }
 
     let message = "all nodes are adopted; run kubectl ottla adopt with --commit or --rollback".to_owned();
-    Outcome { reason: "AwaitingCommit", message, state: State::ReadyProgressing }
+    Outcome { reason: AWAITING_COMMIT, message, state: State::ReadyProgressing }
 }

@@ -13,10 +13,10 @@ use ottla_api::{
     KafkaCluster,
     conditions::{self, ConditionType, Outcome, State},
     names,
+    reasons::{Reason, cluster::RECONCILIATION_PAUSED},
 };
 use std::time::Duration;
 
-const REASON: &str = "ReconciliationPaused";
 const OPEN_PDB: &str = "a drain can evict a node during the pause, because its PDB stays open";
 const REQUEUE: Duration = Duration::from_secs(60);
 
@@ -66,13 +66,13 @@ fn has_closed_pdbs(cluster: &KafkaCluster) -> bool {
 }
 
 /// `problems` has the reason and the message of each write that failed.
-fn outcome(problems: &[(&'static str, String)]) -> Outcome {
+fn outcome(problems: &[(Reason, String)]) -> Outcome {
     let Some((reason, _)) = problems.first() else {
-        return Outcome { reason: REASON, message: message(), state: State::Stopped };
+        return Outcome { reason: RECONCILIATION_PAUSED, message: message(), state: State::Stopped };
     };
 
     let messages: Vec<_> = problems.iter().map(|(_, message)| message.as_str()).collect();
-    Outcome::degraded(reason, messages.join("; "), false)
+    Outcome::degraded(*reason, messages.join("; "), false)
 }
 
 fn message() -> String {
@@ -92,7 +92,7 @@ fn paused_conditions(cluster: &KafkaCluster) -> Vec<Condition> {
         Condition {
             type_: type_.as_str().to_owned(),
             status: status.to_owned(),
-            reason: REASON.to_owned(),
+            reason: RECONCILIATION_PAUSED.to_string(),
             message: message(),
             observed_generation: cluster.metadata.generation,
             last_transition_time: unchanged

@@ -1,5 +1,6 @@
 //! When each current outage of a cluster began.
 
+use ottla_api::reasons::Reason;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
@@ -7,7 +8,7 @@ use tokio::time::Instant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OutageKey {
     /// The reason for `Degraded`.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// How long the outage may last before it is reported.
     pub grace: Duration,
     /// The broker that causes the outage. Each broker of a rolling restart gets its own grace period.
@@ -36,6 +37,7 @@ impl Outages {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ottla_api::reasons::cluster::PARTITIONS_OFFLINE;
 
     #[test]
     fn only_an_uninterrupted_outage_of_the_same_broker_uses_up_its_grace_period() {
@@ -43,7 +45,7 @@ mod tests {
         let start = Instant::now();
         let mut remaining = |broker, second| {
             let key = OutageKey {
-                reason: "PartitionsOffline",
+                reason: PARTITIONS_OFFLINE,
                 grace: Duration::from_secs(60),
                 broker: Some(broker),
             };

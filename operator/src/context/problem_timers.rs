@@ -1,7 +1,16 @@
 //! Tracks how long each problem has lasted. Transient problems, such as those during a node restart, are not
 //! reported, because people learn to ignore an alert that fires on every rollout.
 
-use ottla_api::conditions::ConditionType;
+use ottla_api::{
+    conditions::ConditionType,
+    reasons::{
+        Reason,
+        cluster::{
+            ADDRESS_PENDING, BROKER_FENCED, BROKER_UNREACHED, CONTROLLERS_UNREACHABLE, PARTITIONS_OFFLINE,
+            ROUTE_PENDING,
+        },
+    },
+};
 use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 
@@ -15,7 +24,7 @@ const ROUTE_GRACE: Duration = Duration::from_secs(120);
 const ADDRESS_GRACE: Duration = Duration::from_secs(300);
 
 /// A condition type and reason.
-type ProblemKey = (ConditionType, &'static str);
+type ProblemKey = (ConditionType, Reason);
 
 /// When each problem of a cluster was first seen.
 #[derive(Debug, Default)]
@@ -38,12 +47,12 @@ impl ProblemTimers {
     }
 }
 
-fn grace_period(reason: &str) -> Duration {
+fn grace_period(reason: Reason) -> Duration {
     match reason {
-        "ControllersUnreachable" | "BrokerFenced" | "BrokerUnreached" => UNREACHABLE_GRACE,
-        "PartitionsOffline" => OFFLINE_GRACE,
-        "RoutePending" => ROUTE_GRACE,
-        "AddressPending" => ADDRESS_GRACE,
+        CONTROLLERS_UNREACHABLE | BROKER_FENCED | BROKER_UNREACHED => UNREACHABLE_GRACE,
+        PARTITIONS_OFFLINE => OFFLINE_GRACE,
+        ROUTE_PENDING => ROUTE_GRACE,
+        ADDRESS_PENDING => ADDRESS_GRACE,
         _ => Duration::ZERO,
     }
 }
@@ -52,6 +61,7 @@ fn grace_period(reason: &str) -> Duration {
 mod tests {
     use super::*;
     use crate::{context::ClusterStates, triggers::ClusterKey};
+    use ottla_api::reasons::cluster::CONFIGURATION_REFUSED;
 
     #[test]
     fn does_not_report_transient_problems() {
@@ -66,17 +76,17 @@ mod tests {
             })
         };
 
-        let fenced = (ready, "BrokerFenced");
+        let fenced = (ready, BROKER_FENCED);
         assert!(!reports(fenced, 0) && !reports(fenced, 29) && reports(fenced, 30));
-        assert!(!reports((ready, "PartitionsOffline"), 30), "within its grace period");
-        assert!(!reports((listeners, "AddressPending"), 30));
-        assert!(reports((ready, "ConfigurationRefused"), 30), "has no grace period");
-        assert!(!reports((listeners, "RoutePending"), 0) && reports((listeners, "RoutePending"), 120));
+        assert!(!reports((ready, PARTITIONS_OFFLINE), 30), "within its grace period");
+        assert!(!reports((listeners, ADDRESS_PENDING), 30));
+        assert!(reports((ready, CONFIGURATION_REFUSED), 30), "has no grace period");
+        assert!(!reports((listeners, ROUTE_PENDING), 0) && reports((listeners, ROUTE_PENDING), 120));
 
         states.update(&key, |state| state.problem_timers.clear(ready));
-        assert!(!reports(fenced, 31) && reports((listeners, "AddressPending"), 330));
+        assert!(!reports(fenced, 31) && reports((listeners, ADDRESS_PENDING), 330));
 
         states.remove(&key);
-        assert!(!reports((listeners, "AddressPending"), 331));
+        assert!(!reports((listeners, ADDRESS_PENDING), 331));
     }
 }

@@ -13,6 +13,7 @@ use kube::{
 use ottla_api::{
     conditions::{self, Outcome},
     names::FIELD_MANAGER,
+    reasons::{Reason, cluster::INVALID_SPEC},
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -73,19 +74,19 @@ pub async fn event(
     context: &Context,
     object: &ObjectReference,
     type_: EventType,
-    reason: &str,
+    reason: Reason,
     note: String,
 ) {
     let note: String = note.chars().take(1000).collect();
     let events = &context.events;
-    let key = (object.uid.clone(), type_ == EventType::Warning, reason.to_owned(), note.clone());
+    let key = (object.uid.clone(), type_ == EventType::Warning, reason.to_string(), note.clone());
     if !events.should_publish(key, Instant::now()) {
         return;
     }
 
     let event = Event {
         type_,
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         note: Some(note),
         action: "Reconcile".to_owned(),
         secondary: None,
@@ -148,7 +149,7 @@ fn with_reason(before: &Value, invalid: &InvalidObject, now: Timestamp) -> Optio
     let conditions = before.get("conditions").cloned().and_then(|c| serde_json::from_value(c).ok());
     let previous: Vec<Condition> = conditions.unwrap_or_default();
     let generation = invalid.metadata.generation;
-    let outcome = Outcome::degraded("InvalidSpec", invalid.error.clone(), conditions::is_ready(&previous));
+    let outcome = Outcome::degraded(INVALID_SPEC, invalid.error.clone(), conditions::is_ready(&previous));
     let conditions = outcome.conditions(&previous, generation, now);
     if conditions == previous {
         return None;

@@ -2,7 +2,10 @@
 
 use super::load::ClusterLoad;
 use jiff::Timestamp;
-use ottla_api::cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage};
+use ottla_api::{
+    cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage},
+    reasons::Reason,
+};
 use ottla_client::admin::LateTransaction;
 use serde::Serialize;
 use std::{
@@ -54,9 +57,9 @@ pub struct BackupHealth {
     /// The oldest and the newest restore point.
     pub window: Option<(Timestamp, Timestamp)>,
     /// The reason and message if `BackupCurrent` is false.
-    pub problem: Option<(&'static str, String)>,
+    pub problem: Option<(Reason, String)>,
     /// The reason and message if `BackupHealthy` is false.
-    pub maintenance_problem: Option<(&'static str, String)>,
+    pub maintenance_problem: Option<(Reason, String)>,
     /// Whether the backup coordinator reports maintenance problems. Earlier releases do not.
     pub reports_maintenance: bool,
     /// The digest of each part of the newest point's definition, if the coordinator has reported them.
@@ -84,7 +87,7 @@ impl BackupHealth {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreHealth {
     /// The reason and message if `StoreReachable` is false.
-    pub unreachable: Option<(&'static str, String)>,
+    pub unreachable: Option<(Reason, String)>,
     /// The message if `StoreFenced` is true.
     pub fenced: Option<String>,
     /// Whether any broker has read which cluster owns the bucket prefix.

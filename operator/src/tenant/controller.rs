@@ -1,6 +1,6 @@
 //! Watches `KafkaTenant`s, and schedules the reconciliations that depend on them.
 
-use super::{grants::PREFIX_OVERLAPS, reconcile::reconcile, withdrawals::ACCESS_WITHDRAWN};
+use super::reconcile::reconcile;
 use crate::{
     batch::{BatchController, BatchLoop},
     cluster::observe::api,
@@ -23,7 +23,10 @@ use kube::{
         watcher::{self, Event, watcher},
     },
 };
-use ottla_api::{GuardedCluster, KafkaTenant};
+use ottla_api::{
+    GuardedCluster, KafkaTenant,
+    reasons::tenant::{ACCESS_WITHDRAWN, PREFIX_OVERLAPS},
+};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

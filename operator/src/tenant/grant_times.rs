@@ -1,12 +1,12 @@
 //! Tracks when each namespace got its tenant's prefix. Older restore points can hold the records of the
 //! prefix's previous holder, so the namespace must not restore them. Does no I/O.
 
-use super::{grants::PREFIX_OVERLAPS, withdrawals::ACCESS_WITHDRAWN};
 use jiff::Timestamp;
 use kube::ResourceExt;
 use ottla_api::{
     KafkaTenant,
     conditions::{self, ConditionType},
+    reasons::tenant::{ACCESS_WITHDRAWN, PREFIX_OVERLAPS},
     tenant::GRANTED_AT,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ fn known(tenant: &KafkaTenant) -> GrantTimes {
     // The API server can store an emptied map as null, which must not bring back earlier times.
     let previous = tenant.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let ready = conditions::find(ConditionType::Ready, previous);
-    if ready.is_some_and(|ready| [PREFIX_OVERLAPS, ACCESS_WITHDRAWN].contains(&ready.reason.as_str())) {
+    if ready.is_some_and(|ready| ready.reason == PREFIX_OVERLAPS || ready.reason == ACCESS_WITHDRAWN) {
         return GrantTimes::new();
     }
 

@@ -11,19 +11,14 @@ use crate::{
 };
 use kube::ResourceExt;
 use ottla_api::{
-    KafkaCluster, KafkaTenant, cluster::EnforcementMode, conditions::Outcome, tenant::TenantUsage,
+    KafkaCluster, KafkaTenant,
+    cluster::EnforcementMode,
+    conditions::Outcome,
+    reasons::topic::{NOT_PERMITTED, TENANTS_UNKNOWN},
+    tenant::TenantUsage,
 };
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, ops::Bound};
-
-/// Condition reason of a resource that no tenant allows.
-pub const NOT_PERMITTED: &str = "NotPermitted";
-/// Condition reason of a resource that does not fit into its tenant's limits.
-pub const LIMIT_EXCEEDED: &str = "LimitExceeded";
-/// Condition reason while the cluster does not enforce ACLs.
-pub const NOT_ENFORCED: &str = "AuthorizationNotEnforced";
-/// Condition reason of a tenant that does not own its prefix.
-pub const PREFIX_OVERLAPS: &str = "PrefixOverlaps";
 
 /// The tenants of one cluster.
 #[derive(Clone, Debug)]
@@ -144,7 +139,7 @@ pub fn tenants_unknown(cluster: &ClusterKey) -> Outcome {
          conditions and the operator's log",
         cluster.namespace
     );
-    Outcome::progressing("TenantsUnknown", message)
+    Outcome::progressing(TENANTS_UNKNOWN, message)
 }
 
 /// The topics and partitions under a prefix, whether they have a resource or not.

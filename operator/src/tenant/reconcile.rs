@@ -3,7 +3,7 @@
 
 use super::{
     grant_times::{self, GrantTimes},
-    grants::{self, Grants, PREFIX_OVERLAPS},
+    grants::{self, Grants},
     status::{self, TenantStatusInputs},
     withdrawals::RestoredRevocations,
 };
@@ -12,6 +12,7 @@ use kube::{Resource, ResourceExt};
 use ottla_api::{
     KafkaCluster, KafkaTenant,
     conditions::{self, ConditionType, Outcome},
+    reasons::tenant::PREFIX_OVERLAPS,
     tenant::{KafkaTenantStatus, TenantUsage},
 };
 use ottla_config::PARTITION_LIMITS;

@@ -1,10 +1,14 @@
 //! Computes the status of a tenant, and the partition limits that Kafka enforces. Does no I/O.
 
-use super::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED};
+use super::grants::Grants;
 use kube::ResourceExt;
 use ottla_api::{
     KafkaTenant,
     conditions::Outcome,
+    reasons::{
+        Reason,
+        tenant::{AUTHORIZATION_NOT_ENFORCED, INVALID_NAMESPACE, LIMIT_EXCEEDED, LIMIT_NOT_ENFORCED},
+    },
     tenant::{KafkaTenantStatus, TenantUsage},
 };
 use std::collections::BTreeSet;
@@ -43,7 +47,7 @@ pub struct TenantStatusInputs<'a> {
 /// The condition of an active tenant.
 pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &TenantStatusInputs<'_>) -> Outcome {
     if let Some(explanation) = &inputs.grants.suspension {
-        return Outcome::degraded(NOT_ENFORCED, explanation, false);
+        return Outcome::degraded(AUTHORIZATION_NOT_ENFORCED, explanation, false);
     }
 
     let unenforced = inputs.limits_error.as_ref().filter(|_| tenant.limits().partitions.is_some());
@@ -52,7 +56,7 @@ pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &TenantStatusIn
             "spec.limits.partitions does not apply to Kafka clients, because the brokers rejected it: {error}. \
              Upgrade the brokers if they run an earlier release"
         );
-        ("LimitNotEnforced", message)
+        (LIMIT_NOT_ENFORCED, message)
     });
 
     let problem =
@@ -63,7 +67,7 @@ pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &TenantStatusIn
     }
 }
 
-fn wrong_namespace(tenant: &KafkaTenant, inputs: &TenantStatusInputs<'_>) -> Option<(&'static str, String)> {
+fn wrong_namespace(tenant: &KafkaTenant, inputs: &TenantStatusInputs<'_>) -> Option<(Reason, String)> {
     tenant.spec.namespaces.iter().find_map(|name| {
         let problem = if tenant.namespace().as_ref() == Some(name) {
             "is the cluster's own namespace, where the prefix and the limits restrict no resource; remove it"
@@ -72,11 +76,11 @@ fn wrong_namespace(tenant: &KafkaTenant, inputs: &TenantStatusInputs<'_>) -> Opt
         } else {
             return None;
         };
-        Some(("InvalidNamespace", format!("spec.namespaces: {name} {problem}")))
+        Some((INVALID_NAMESPACE, format!("spec.namespaces: {name} {problem}")))
     })
 }
 
-fn exceeded_limit(tenant: &KafkaTenant, usage: TenantUsage) -> Option<(&'static str, String)> {
+fn exceeded_limit(tenant: &KafkaTenant, usage: TenantUsage) -> Option<(Reason, String)> {
     let limits = tenant.limits();
     let all = [
         ("topics", usage.topics, limits.topics),
@@ -133,11 +137,11 @@ mod tests {
         let condition = |partitions, watched_namespaces: &[String], limits_error| {
             let inputs = TenantStatusInputs { grants: &grants, watched_namespaces, limits_error };
             let outcome = outcome(&red, TenantUsage { partitions, ..TenantUsage::default() }, &inputs);
-            (outcome.reason, outcome.state)
+            (outcome.reason.as_str(), outcome.state)
         };
 
         assert_eq!(condition(4, &[], None), ("Ready", State::Ready));
-        assert_eq!(condition(5, &[], None), (LIMIT_EXCEEDED, State::ReadyWithWarning));
+        assert_eq!(condition(5, &[], None), ("LimitExceeded", State::ReadyWithWarning));
         assert_eq!(condition(4, &["shop".into()], None).0, "InvalidNamespace");
         assert_eq!(condition(4, &[], Some("unknown property".into())).0, "LimitNotEnforced");
     }

@@ -6,16 +6,13 @@
 
 use crate::kafka::{Admin, KafkaError};
 use kube::ResourceExt;
-use ottla_api::{KafkaTenant, conditions::Outcome, user::EXPORTED_AT};
+use ottla_api::{KafkaTenant, conditions::Outcome, reasons::tenant::ACCESS_WITHDRAWN, user::EXPORTED_AT};
 use ottla_quorum::{
     MetadataImage,
     image::{ConfigResource, resource_type},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Condition reason of an exported resource whose access was revoked after the export.
-pub const ACCESS_WITHDRAWN: &str = "AccessWithdrawn";
 
 /// The start of a tombstone's group ID, followed by `CLUSTER_ID:NAMESPACE:PREFIX`.
 const GROUP_PREFIX: &str = ottla_backup::restore::WITHDRAWN_GRANT_PREFIX;

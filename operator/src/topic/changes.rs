@@ -13,7 +13,13 @@ use crate::{
     metadata::REMOTE_STORAGE,
     tenant::grants::Grants,
 };
-use ottla_api::conditions::Outcome;
+use ottla_api::{
+    conditions::Outcome,
+    reasons::topic::{
+        INVALID_CONFIG, INVALID_PARTITIONS, INVALID_REPLICATION_FACTOR, INVALID_TOPIC_NAME, POLICY_VIOLATION,
+        REFUSED,
+    },
+};
 use ottla_quorum::image::ConfigResource;
 use ottla_wire::ErrorCode;
 use std::{
@@ -218,17 +224,17 @@ fn rejection_outcome(step: &TopicStep, error: &KafkaError) -> Option<Outcome> {
             "spec.config[{REMOTE_STORAGE}]: tiered storage is not enabled on the brokers; set \
              spec.tieredStorage in the KafkaCluster and wait for its rolling restart, or remove this property"
         );
-        return Some(Outcome::degraded("InvalidConfig", message, false));
+        return Some(Outcome::degraded(INVALID_CONFIG, message, false));
     }
 
     let field = plan::rejected_field(step, *code, message);
     let reason = match code {
-        ErrorCode::InvalidConfig => "InvalidConfig",
-        ErrorCode::InvalidPartitions => "InvalidPartitions",
-        ErrorCode::InvalidReplicationFactor => "InvalidReplicationFactor",
-        ErrorCode::InvalidTopicException => "InvalidTopicName",
-        ErrorCode::PolicyViolation => "PolicyViolation",
-        _ => "Refused",
+        ErrorCode::InvalidConfig => INVALID_CONFIG,
+        ErrorCode::InvalidPartitions => INVALID_PARTITIONS,
+        ErrorCode::InvalidReplicationFactor => INVALID_REPLICATION_FACTOR,
+        ErrorCode::InvalidTopicException => INVALID_TOPIC_NAME,
+        ErrorCode::PolicyViolation => POLICY_VIOLATION,
+        _ => REFUSED,
     };
     Some(Outcome::degraded(reason, format!("{field}: {message}"), false))
 }

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{context::report, kafka::ConfigChange};
 use kube::runtime::events::EventType;
+use ottla_api::reasons::events::TOPIC_CONFIG_CHANGED;
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeSet;
 
@@ -35,7 +36,7 @@ pub async fn publish(
                 let note = message(entry.name, changes, &old, before.offset());
                 tracing::info!(cluster = reconciler.input.key.name, "{note}");
                 let object = entry.topic.reference(&reconciler.input.key.namespace);
-                report::event(reconciler.context, &object, EventType::Normal, "TopicConfigChanged", note)
+                report::event(reconciler.context, &object, EventType::Normal, TOPIC_CONFIG_CHANGED, note)
                     .await;
             }
         }

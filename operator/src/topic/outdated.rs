@@ -6,17 +6,15 @@
 
 use super::{
     adoption::is_managed,
-    plan::{CONFLICT, ExistingTopic, SpecRejection, TOPIC_EXISTS},
+    plan::{ExistingTopic, SpecRejection},
     resource::Topic,
 };
 use crate::kafka::{ConfigChange, configs};
 use ottla_api::{
     conditions::{Outcome, REASON_SEPARATOR},
+    reasons::topic::{CONFIG_WITHHELD, CONFLICT, TOPIC_EXISTS},
     user::EXPORTED_AT,
 };
-
-/// Condition reason of an exported resource whose topic's config was changed after the export.
-pub const CONFIG_WITHHELD: &str = "ConfigWithheld";
 
 /// Removes the outdated `changes`, and returns the rejection that names them.
 pub fn withhold_config(
@@ -116,6 +114,7 @@ mod tests {
         },
     };
     use jiff::Timestamp;
+    use ottla_api::reasons::topic::{CLUSTER_NOT_READY, INVALID_CONFIG, LIMIT_EXCEEDED, NOT_PERMITTED};
     use serde_json::json;
     use std::{collections::BTreeMap, sync::Arc};
 
@@ -177,14 +176,14 @@ mod tests {
         let mut topic = Topic { generation: Some(2), ..exported(Some(4)) };
         assert_eq!(planned(&topic).0, ["segment.bytes"], "it was edited before its first status");
 
-        for reason in [CONFIG_WITHHELD, "LimitExceeded", "NotPermitted", "InvalidConfig"] {
+        for reason in [CONFIG_WITHHELD, LIMIT_EXCEEDED, NOT_PERMITTED, INVALID_CONFIG] {
             let outcome = with_withheld_reason(&topic, &restored(), Outcome::degraded(reason, "why", false));
             assert!(outcome.message.ends_with("why"), "{outcome:?}");
             topic = edited_after(topic, outcome);
             assert_eq!(planned(&topic).0, ["segment.bytes"], "{reason}");
         }
 
-        let paused = Outcome::degraded("ClusterNotReady", "", false);
+        let paused = Outcome::degraded(CLUSTER_NOT_READY, "", false);
         assert!(StatusUpdate::conditions_only(&topic, paused, Timestamp::UNIX_EPOCH).is_none());
 
         topic.config = fixtures::topic("orders", 0, &json!({"config": {"retention.bytes": 900}})).config;

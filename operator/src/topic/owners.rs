@@ -3,12 +3,16 @@
 
 use super::{
     adoption,
-    plan::{CONFLICT, CREATING, ExistingTopic, ResourcesByTopic, SpecRejection, TopicResources},
+    plan::{ExistingTopic, ResourcesByTopic, SpecRejection, TopicResources},
     resource::Topic,
     restore,
 };
 use crate::ownership::{self, NoOwner, OwnedKind, OwnerCandidate, OwnerRecords, RenameTarget};
-use ottla_api::{DeletionPolicy, names::unqualify};
+use ottla_api::{
+    DeletionPolicy,
+    names::unqualify,
+    reasons::topic::{CONFLICT, CREATING, RESTORING},
+};
 use ottla_quorum::MetadataImage;
 
 /// Sets the owner of each topic. If there is no clear owner, rejects all of the topic's resources.
@@ -89,8 +93,7 @@ fn to_candidate<'a>(
     records: &OwnerRecords,
     existing_topic: Option<&ExistingTopic>,
 ) -> OwnerCandidate<'a> {
-    let is_creating =
-        [CREATING, restore::RESTORING].iter().any(|reason| topic.status_digest.has_reason(reason));
+    let is_creating = [CREATING, RESTORING].into_iter().any(|reason| topic.status_digest.has_reason(reason));
     OwnerCandidate {
         resource: &topic.name,
         created: topic.created,

@@ -1,10 +1,7 @@
 //! A compact in-memory form of a `KafkaTopic`. There can be tens of thousands of them. Reconciliation needs a
 //! few hundred bytes of each, while the full object is ten times as large.
 
-use super::{
-    plan::{CONFLICT, TOPIC_EXISTS},
-    status::digest::StatusDigest,
-};
+use super::status::digest::StatusDigest;
 use crate::{kafka::configs::MAX_VALUE_BYTES, triggers::ClusterKey};
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -15,6 +12,7 @@ use kube::{Resource, core::error_boundary::InvalidObject};
 use ottla_api::{
     ConfigValueError, DeletionPolicy, GROUP, KafkaTopic, KafkaTopicSpec, KafkaTopicStatus,
     names::{qualify, unqualify},
+    reasons::topic::{CONFLICT, TOPIC_EXISTS},
     topic::TopicRestoreSpec,
 };
 use serde::{Deserialize, Deserializer};
@@ -134,7 +132,7 @@ impl Topic {
 
     /// Whether the status reports that the resource does not own its topic.
     pub fn is_rejected(&self) -> bool {
-        [CONFLICT, TOPIC_EXISTS].iter().any(|reason| self.status_digest.has_reason(reason))
+        [CONFLICT, TOPIC_EXISTS].into_iter().any(|reason| self.status_digest.has_reason(reason))
     }
 
     /// The object reference for Kubernetes events.

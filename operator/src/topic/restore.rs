@@ -3,15 +3,20 @@
 use super::{adoption, plan::ExistingTopic, reconcile::TopicReconciler, resource::Topic, tenancy};
 use crate::{context::report, kafka::Admin, tenant::grants::Grants};
 use kube::runtime::events::EventType;
-use ottla_api::{conditions::Outcome, topic::TopicRestoreSpec};
+use ottla_api::{
+    conditions::Outcome,
+    reasons::{
+        Reason,
+        events::{OFFSETS_NOT_RESTORED, RECORDS_LOST, RESTORE_WARNING, TOPIC_RESTORED},
+        topic::{RESTORE_FAILED, RESTORING},
+    },
+    topic::TopicRestoreSpec,
+};
 use ottla_backup::{
     RestorePointSelector,
     protocol::{TopicRestore, TopicRestored},
     time,
 };
-
-pub const RESTORING: &str = "Restoring";
-const FAILED: &str = "RestoreFailed";
 
 /// Whether the existing topic did not come from this resource's restore. Adopting it would report a restore
 /// that did not happen.
@@ -35,13 +40,13 @@ pub fn has_restored(topic: &Topic, existing: &ExistingTopic) -> bool {
 fn status_reports_restore(topic: &Topic) -> bool {
     let status = &topic.status_digest;
     status.is_for_generation(topic.generation)
-        && [RESTORING, FAILED].iter().any(|reason| status.has_reason(reason))
+        && [RESTORING, RESTORE_FAILED].into_iter().any(|reason| status.has_reason(reason))
 }
 
 /// Starts or continues a restore. Returns the resource's condition until the topic exists.
 pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec, grants: Option<&Grants>) -> Outcome {
     match request(admin, topic, spec, grants) {
-        Err(error) => Outcome::degraded(FAILED, format!("spec.restore: {error}"), false),
+        Err(error) => Outcome::degraded(RESTORE_FAILED, format!("spec.restore: {error}"), false),
         Ok(()) => Outcome::progressing(RESTORING, "the topic is being restored from the backup"),
     }
 }
@@ -85,14 +90,14 @@ pub async fn publish(reconciler: &TopicReconciler<'_>) {
 }
 
 /// The type, the reason and the note of each event.
-fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
+fn events(restored: &TopicRestored) -> Vec<(EventType, Reason, String)> {
     let note = format!(
         "restored {} bytes as of {}, with a retention hold until {}",
         restored.bytes,
         time::format(restored.point),
         time::format(restored.hold_until)
     );
-    let mut events = vec![(EventType::Normal, "TopicRestored", note)];
+    let mut events = vec![(EventType::Normal, TOPIC_RESTORED, note)];
 
     let skipped =
         Vec::from_iter(restored.groups.iter().filter(|group| !group.1).map(|group| group.0.as_str()));
@@ -101,17 +106,17 @@ fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
             "failed to restore the offsets of these groups; set them with kubectl ottla reset-offsets: {}",
             skipped.join(", ")
         );
-        events.push((EventType::Warning, "OffsetsNotRestored", note));
+        events.push((EventType::Warning, OFFSETS_NOT_RESTORED, note));
     }
 
     let lost = Vec::from_iter(restored.lost.iter().map(ToString::to_string));
     if !lost.is_empty() {
         let note = format!("restored without the records of damaged objects: {}", lost.join(", "));
-        events.push((EventType::Warning, "RecordsLost", note));
+        events.push((EventType::Warning, RECORDS_LOST, note));
     }
 
     events.extend(
-        restored.warnings.iter().map(|warning| (EventType::Warning, "RestoreWarning", warning.clone())),
+        restored.warnings.iter().map(|warning| (EventType::Warning, RESTORE_WARNING, warning.clone())),
     );
     events
 }
@@ -136,7 +141,10 @@ mod tests {
         assert!(matches!(plan(&topic, None).steps[..], [TopicStep::Restore(_)]));
 
         let conflict_plan = plan(&topic, Some(&ExistingTopic::default()));
-        assert_eq!((conflict_plan.steps, conflict_plan.rejected.unwrap().reason), (vec![], "TopicExists"));
+        assert_eq!(
+            (conflict_plan.steps, conflict_plan.rejected.unwrap().reason.as_str()),
+            (vec![], "TopicExists")
+        );
 
         let existing = ExistingTopic { is_restored: true, ..ExistingTopic::default() };
         assert!(is_name_taken(&topic, &existing), "it comes from an earlier restore");

@@ -4,18 +4,19 @@
 
 use super::{
     adoption::is_managed,
-    outdated::CONFIG_WITHHELD,
     plan::{ExistingTopic, TopicStep},
     resource::Topic,
 };
 use crate::kafka::ConfigChange;
-use ottla_api::{KafkaCluster, conditions::Outcome};
+use ottla_api::{
+    KafkaCluster,
+    conditions::Outcome,
+    reasons::topic::{CLUSTER_NOT_FOUND, CLUSTER_NOT_READY, CONFIG_WITHHELD, RETENTION_WITHHELD},
+};
 use ottla_backup::protections::retention_limit;
 use ottla_definition::retention::LIMITS;
 use std::collections::BTreeMap;
 
-/// Condition reason of a resource whose retention is shorter than that of its restored topic.
-pub const RETENTION_WITHHELD: &str = "RetentionWithheld";
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// The check for one cluster.
@@ -96,7 +97,7 @@ fn meets_restored_topic(topic: &Topic, existing: &ExistingTopic) -> bool {
     let has_consent = has_reason(CONFIG_WITHHELD);
     let is_new = topic.generation == Some(1) || !is_managed(topic, existing.id);
     let has_outlived_cluster =
-        existing.is_restored && ["ClusterNotFound", "ClusterNotReady"].into_iter().any(has_reason);
+        existing.is_restored && [CLUSTER_NOT_FOUND, CLUSTER_NOT_READY].into_iter().any(has_reason);
 
     existing.is_from_cluster_restore
         && topic.restore.is_none()

@@ -2,7 +2,10 @@
 //! with itself. Triggers that arrive during its reconciliation are coalesced into one more run.
 
 use kube::{Resource, ResourceExt};
-use ottla_api::conditions::Outcome;
+use ottla_api::{
+    conditions::Outcome,
+    reasons::topic::{CLUSTER_NOT_FOUND, CLUSTER_NOT_READY},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -32,7 +35,7 @@ impl ClusterKey {
     pub fn not_found(&self) -> Outcome {
         let Self { namespace, name } = self;
         let message = format!("spec.cluster: KafkaCluster {name} does not exist in namespace {namespace}");
-        Outcome::degraded("ClusterNotFound", message, false)
+        Outcome::degraded(CLUSTER_NOT_FOUND, message, false)
     }
 
     /// Like `not_found`, for a `KafkaTopic` or `KafkaUser`, whose cluster can be in another namespace.
@@ -46,7 +49,7 @@ impl ClusterKey {
 
     /// The condition of a resource that waits for its cluster. `state` is a phrase such as "is hibernated".
     pub fn not_ready(&self, state: &str) -> Outcome {
-        Outcome::progressing("ClusterNotReady", format!("KafkaCluster {} {state}", self.name))
+        Outcome::progressing(CLUSTER_NOT_READY, format!("KafkaCluster {} {state}", self.name))
     }
 
     /// The outcome for a resource that waits because the user has paused this cluster's reconciliation.

@@ -12,11 +12,11 @@ use super::{
 use crate::cluster::spec::protections;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
-use ottla_api::{KafkaCluster, KafkaUser, cluster::EnforcementMode, conditions::Outcome, connect, names};
+use ottla_api::{
+    KafkaCluster, KafkaUser, cluster::EnforcementMode, conditions::Outcome, connect, names,
+    reasons::user::ACLS_NOT_ENFORCED,
+};
 use ottla_client::admin::MissingSecurity;
-
-/// The condition reason of both kinds of user.
-pub const ACLS_NOT_ENFORCED: &str = "AclsNotEnforced";
 
 /// The condition of a user that gets no credentials, unless [`holds_credentials`] is true of its Secret.
 pub fn refusal(reconciler: &UserReconciler<'_>, task: &UserTask<'_>) -> Option<Outcome> {

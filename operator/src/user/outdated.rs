@@ -11,13 +11,13 @@ use super::{
     reconcile::UserReconciler,
     work::UserTask,
 };
-use crate::tenant::withdrawals::ACCESS_WITHDRAWN;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use kube::ResourceExt;
 use ottla_api::{
     KafkaUser,
     conditions::Outcome,
+    reasons::user::ACCESS_WITHDRAWN,
     user::{AuthenticationType, EXPORTED_AT},
 };
 use serde_json::json;

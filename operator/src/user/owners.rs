@@ -10,11 +10,9 @@ use kube::ResourceExt;
 use ottla_api::{
     KafkaUser,
     conditions::{self, ConditionType, Outcome},
+    reasons::user::CONFLICT,
 };
 use std::{collections::BTreeMap, sync::Arc};
-
-/// Condition reason of a resource that does not own its user.
-pub const CONFLICT: &str = "Conflict";
 
 /// Resources, split by whether they own their user.
 #[derive(Default)]

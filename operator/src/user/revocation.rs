@@ -10,7 +10,6 @@ use super::{
         secret::{is_managed_secret, text},
     },
     finalizer,
-    owners::CONFLICT,
     reconcile::{UserInput, UserReconcileError, UserReconciler},
     work::{CachedUser, UserTask},
 };
@@ -32,6 +31,7 @@ use ottla_api::{
     KafkaUser,
     conditions::{self, ConditionType},
     names,
+    reasons::{events::CERTIFICATE_NOT_REVOKED, user::CONFLICT},
     user::AuthenticationType,
 };
 use ottla_client::admin::{Revocation, RevocationList};
@@ -322,7 +322,7 @@ async fn report_list_full(subject: &str, object: &ObjectReference, cluster: &str
         "failed to revoke a user's certificates, which stay valid, because the revocation list is full: \
          {HOW_TO_SHORTEN}"
     );
-    report::event(context, object, EventType::Warning, "CertificateNotRevoked", note).await;
+    report::event(context, object, EventType::Warning, CERTIFICATE_NOT_REVOKED, note).await;
 }
 
 /// Records the expiry of certificates that outlive their replacement, as after `validityDays` was lowered. A

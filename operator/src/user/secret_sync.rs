@@ -24,6 +24,7 @@ use jiff::Timestamp;
 use kube::ResourceExt;
 use ottla_api::{
     conditions::{Outcome, State},
+    reasons::user::{APPLY_REFUSED, CERTIFICATE_FAILED, CLUSTER_NOT_READY},
     user::AuthenticationType,
 };
 use ottla_wire::records::metadata::UserScramCredentialRecord;
@@ -151,7 +152,7 @@ async fn plan_credentials(
     if secrets.user_secret.is_none() && reconciler.client_listeners.is_changing {
         // An application starts as soon as its Secret appears, and exits if any broker rejects it.
         return Err(Outcome::progressing(
-            "ClusterNotReady",
+            CLUSTER_NOT_READY,
             "waiting for the brokers to apply new security settings",
         ));
     }
@@ -228,7 +229,7 @@ async fn ensure_certificate(
 ) -> Result<UserCertificate, Outcome> {
     let waiting = || {
         Outcome::progressing(
-            "ClusterNotReady",
+            CLUSTER_NOT_READY,
             "waiting to issue the user's certificate: the cluster has no clients CA yet",
         )
     };
@@ -263,7 +264,7 @@ async fn ensure_certificate(
     let now = now.max(add_seconds(valid_from, BACKDATE_SECONDS));
     let issued = move || UserCertificate::issue(&desired, &ca, now, password::generate());
     let issued = crate::blocking::run(issued).await.map_err(|_| waiting())?;
-    issued.map_err(|error| Outcome::degraded("CertificateFailed", error.to_string(), false))
+    issued.map_err(|error| Outcome::degraded(CERTIFICATE_FAILED, error.to_string(), false))
 }
 
 /// Returns a new credential if the stored one is missing or does not match `password`. Hashing takes
@@ -316,7 +317,7 @@ async fn write_secret(reconciler: &UserReconciler<'_>, task: &mut UserTask<'_>) 
         }
         Err(error) => {
             let Some(message) = error.rejection_message() else { return Err(error) };
-            let outcome = Outcome::degraded("ApplyRefused", message, is_usable);
+            let outcome = Outcome::degraded(APPLY_REFUSED, message, is_usable);
             task.pending_check.iter_mut().for_each(|check| check.problem = Some(outcome.clone()));
             task.not_after = None;
             task.record_problem(outcome);

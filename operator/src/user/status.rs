@@ -17,6 +17,10 @@ use kube::{Resource, ResourceExt, runtime::events::EventType};
 use ottla_api::{
     KafkaUser, KafkaUserStatus,
     conditions::{self, ConditionType, Outcome},
+    reasons::{
+        events::CERTIFICATE_SHORTENED,
+        user::{ADDRESS_PENDING, CREATING, NO_LISTENER},
+    },
     user::AuthenticationType,
 };
 use std::{
@@ -61,7 +65,7 @@ async fn record_intent(context: &Context, task: &mut UserTask<'_>) -> Result<(),
         let username = Some(task.username.clone());
         let mut status = KafkaUserStatus { made: managed, username, ..task.cached.status.clone() };
         if status.conditions.is_empty() {
-            let creating = Outcome::progressing("Creating", "the user is being created");
+            let creating = Outcome::progressing(CREATING, "the user is being created");
             status.conditions = creating.conditions(&[], task.user.metadata.generation, clock::now());
         }
         write(context, task.user, task.cached, status).await?;
@@ -85,7 +89,7 @@ pub async fn report_results(reconciler: &UserReconciler<'_>, tasks: &mut [UserTa
             && events.fetch_add(1, Ordering::Relaxed) < MAX_EVENTS
         {
             let user = task.user.object_ref(&());
-            report::event(reconciler.context, &user, EventType::Warning, "CertificateShortened", note).await;
+            report::event(reconciler.context, &user, EventType::Warning, CERTIFICATE_SHORTENED, note).await;
         }
 
         let mut status = task.status(&outcome, secret, clock::now());
@@ -117,7 +121,7 @@ fn outcome(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Outcome {
                  yet; see the cluster's ListenersReady condition"
             );
             return Some(Outcome {
-                reason: "AddressPending",
+                reason: ADDRESS_PENDING,
                 message,
                 state: conditions::State::ReadyProgressing,
             });
@@ -132,7 +136,7 @@ fn outcome(task: &UserTask<'_>, reconciler: &UserReconciler<'_>) -> Outcome {
             "spec.authentication: no listener of KafkaCluster {cluster} uses authentication type \
              {listener_type}; change spec.authentication.type, or add such a listener to the cluster"
         );
-        Some(Outcome::warning("NoListener", message))
+        Some(Outcome::warning(NO_LISTENER, message))
     };
 
     let ready = || {

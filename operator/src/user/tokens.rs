@@ -4,6 +4,7 @@
 use super::{plan::principal, reconcile::UserReconciler};
 use crate::{context::report, kafka::KafkaError};
 use kube::{Resource, runtime::events::EventType};
+use ottla_api::reasons::events::TOKEN_NOT_EXPIRED;
 use std::collections::BTreeSet;
 
 /// Each token needs its own request.
@@ -59,6 +60,6 @@ async fn report_rejection(reconciler: &UserReconciler<'_>, owners: BTreeSet<Stri
         Vec::from_iter(owners).join(", ")
     );
     tracing::warn!(cluster = reconciler.input.key.name, "{note}");
-    report::event(reconciler.context, &cluster.object_ref(&()), EventType::Warning, "TokenNotExpired", note)
+    report::event(reconciler.context, &cluster.object_ref(&()), EventType::Warning, TOKEN_NOT_EXPIRED, note)
         .await;
 }

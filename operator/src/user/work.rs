@@ -4,7 +4,6 @@
 use super::{
     acl::{self, AclSet},
     credentials::{client_listeners::ClientListeners, scram::Mechanism},
-    enforcement::ACLS_NOT_ENFORCED,
     outdated,
     plan::{ExistingUsers, UserChanges, UserPlan, UserSettings, add_credentials, merge_managed, plan},
     reconcile::UserReconcileError,
@@ -17,6 +16,7 @@ use kube::ResourceExt;
 use ottla_api::{
     KafkaUser, KafkaUserStatus,
     conditions::{Outcome, State},
+    reasons::user::{ACLS_NOT_ENFORCED, AUTHORIZATION_DISABLED, REFUSED},
     user::{AuthenticationType, ManagedEntries},
 };
 use ottla_wire::records::metadata::UserScramCredentialRecord;
@@ -424,8 +424,8 @@ fn rejection_outcome(field: &str, error: &KafkaError) -> Option<Outcome> {
             "{field}: the brokers run an older release that accepts ACLs only if the KafkaCluster has \
              spec.authorization; upgrade them"
         );
-        return Some(Outcome::degraded("AuthorizationDisabled", message, true));
+        return Some(Outcome::degraded(AUTHORIZATION_DISABLED, message, true));
     }
 
-    error.is_permanent().then(|| Outcome::degraded("Refused", format!("{field}: {message}"), false))
+    error.is_permanent().then(|| Outcome::degraded(REFUSED, format!("{field}: {message}"), false))
 }

@@ -19,6 +19,12 @@ use ottla_api::{
     cluster::Role,
     conditions::{self, ConditionType, Outcome, State},
     names,
+    reasons::{
+        cluster::{PAUSED, POD_FAILING, RESTARTING, SINGLE_REPLICA},
+        connector::TASK_FAILED,
+        topic::LIMIT_EXCEEDED,
+        user::SECRET_NOT_FOUND,
+    },
 };
 use ottla_quorum::{MetadataImage, image::resource_type};
 use ottla_wire::records::metadata::{ConfigRecord, FeatureLevelRecord, PartitionChangeRecord};
@@ -63,7 +69,7 @@ fn add_topics(sources: &Sources) {
     let mut changed = member("payments", "audit-log", &ready);
     changed["metadata"]["generation"] = json!(2);
     changed["spec"]["topicName"] = json!("audit");
-    let mut refused = member("payments", "refunds", &Outcome::degraded("LimitExceeded", "CN=root", false));
+    let mut refused = member("payments", "refunds", &Outcome::degraded(LIMIT_EXCEEDED, "CN=root", false));
     refused["metadata"]["namespace"] = json!("returns");
     refused["spec"]["clusterNamespace"] = json!("shop");
 
@@ -79,7 +85,7 @@ fn add_users(sources: &Sources) {
     let ready = Outcome::ready("the user is ready");
     let mut with_certificate = member("payments", "billing-app", &ready);
     with_certificate["spec"]["authentication"] = json!({"type": "tls"});
-    let failure = Outcome::degraded("SecretNotFound", "Secret <b>payroll</b> does not exist", false);
+    let failure = Outcome::degraded(SECRET_NOT_FOUND, "Secret <b>payroll</b> does not exist", false);
     let mut failed = member("payments", "ada-lovelace", &failure);
     failed["spec"]["authentication"] = json!({"type": "scram-sha-512"});
     let mut changed = member("payments", "reports", &ready);
@@ -112,7 +118,7 @@ pub fn add_connect(sources: &Sources, outcome: &Outcome) {
     };
     let connectors = [
         connector("archive", "2/2", Outcome::ready("the connector is running")),
-        connector("ledger", "1/2", Outcome::degraded("TaskFailed", "no table payroll", false)),
+        connector("ledger", "1/2", Outcome::degraded(TASK_FAILED, "no table payroll", false)),
     ];
     sources.context.metrics.connect.set("returns", "pipes", Some(&connect), connectors.iter());
 }
@@ -148,10 +154,10 @@ fn degraded(context: &Context) -> Value {
     let key = key("shop", "payments");
     let message = "pod payments-main-2-0: CrashLoopBackOff: <img src=x onerror=alert(1)> super.users CN=root";
     let mut cluster =
-        running_cluster(context, &key, &COMBINED, &Outcome::degraded("PodFailing", message, true), "Trial");
+        running_cluster(context, &key, &COMBINED, &Outcome::degraded(POD_FAILING, message, true), "Trial");
 
     let status = &mut cluster["status"];
-    let reason = Some(("SingleReplica", "topics with one replica: audit, scratch".to_owned()));
+    let reason = Some((SINGLE_REPLICA, "topics with one replica: audit, scratch".to_owned()));
     let replication_condition =
         conditions::build(ConditionType::TopicsReplicated, false, reason, &[], Some(1), time(0));
     status["conditions"].as_array_mut().unwrap().push(json!(replication_condition));
@@ -183,7 +189,7 @@ fn degraded(context: &Context) -> Value {
 fn upgrading(context: &Context) -> Value {
     let key = key("analytics", "clicks");
     let message = "node 1 is restarting".to_owned();
-    let outcome = Outcome { reason: "Restarting", message, state: State::ReadyProgressing };
+    let outcome = Outcome { reason: RESTARTING, message, state: State::ReadyProgressing };
     let mut cluster = running_cluster(context, &key, &COMBINED, &outcome, "Absent");
 
     let status = &mut cluster["status"];
@@ -206,7 +212,7 @@ fn upgrading(context: &Context) -> Value {
 
 fn hibernated(context: &Context) -> Value {
     let message = "the cluster is hibernated by spec.mode".to_owned();
-    let outcome = Outcome { reason: "Paused", message, state: State::Stopped };
+    let outcome = Outcome { reason: PAUSED, message, state: State::Stopped };
     let mut cluster = running_cluster(context, &key("staging", "replay"), &COMBINED, &outcome, "Enforced");
     cluster["spec"]["mode"] = json!("hibernated");
     (0..3).for_each(|id| cluster["status"]["nodes"][id]["ready"] = json!(false));

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{topic::resource::Topic, triggers::ClusterKey};
 use axum::response::Response;
+use ottla_api::reasons::Reason;
 use ottla_quorum::image::TopicImage;
 use serde::Serialize;
 use std::collections::HashSet;
@@ -92,7 +93,8 @@ fn resource_state(resource: &Topic) -> (RowState, Option<&'static str>) {
     if !status.is_for_generation(resource.generation) {
         return (RowState::Pending, None);
     }
-    (RowState::of_conditions(resource.is_applied(), status.is_degraded()), status.reason())
+    let state = RowState::of_conditions(resource.is_applied(), status.is_degraded());
+    (state, status.reason().map(Reason::as_str))
 }
 
 fn count_partitions(topic: &TopicImage) -> PartitionCounts {

@@ -11,6 +11,7 @@ use kube::runtime::reflector::Store;
 use ottla_api::{
     KafkaUser,
     conditions::{self, ConditionType},
+    reasons::cluster::READY,
     user::AuthenticationType,
 };
 use serde::Serialize;
@@ -64,7 +65,7 @@ pub fn problems_by_cluster(sources: &Sources) -> Option<HashMap<ClusterKey, usiz
 
 fn row<'a>(user: &'a KafkaUser, name: &'a str, resource: &'a str) -> ListRow<'a, UserDetails<'a>> {
     let all = current_conditions(user);
-    let cause = conditions::find(ConditionType::Ready, all).filter(|ready| ready.reason != "Ready");
+    let cause = conditions::find(ConditionType::Ready, all).filter(|ready| ready.reason != READY);
 
     ListRow {
         name,

@@ -15,7 +15,13 @@ use kube::{
     api::{DeleteParams, DynamicObject, Patch, PatchParams, Preconditions},
     core::{ApiResource, NamespaceResourceScope},
 };
-use ottla_api::names::{self, FIELD_MANAGER};
+use ottla_api::{
+    names::{self, FIELD_MANAGER},
+    reasons::{
+        Reason,
+        cluster::{APPLY_REFUSED, NAME_TAKEN, SECRET_UNUSABLE},
+    },
+};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
@@ -125,11 +131,11 @@ impl WriteError {
     }
 
     /// The condition reason under which the error is reported.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         match self {
-            Self::NameTaken { .. } | Self::ForeignCa { .. } => "NameTaken",
-            Self::SecretUnusable(_) => "SecretUnusable",
-            _ => "ApplyRefused",
+            Self::NameTaken { .. } | Self::ForeignCa { .. } => NAME_TAKEN,
+            Self::SecretUnusable(_) => SECRET_UNUSABLE,
+            _ => APPLY_REFUSED,
         }
     }
 

@@ -41,6 +41,7 @@ use super::{
     rollout::Rollout,
     topic::TopicDeletion,
 };
+use crate::reasons::cluster::{PAUSED, PAUSING};
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -222,7 +223,7 @@ impl KafkaCluster {
         let degraded = conditions::find(ConditionType::Degraded, all).filter(|found| found.status == "True");
         // A refused object sets `Degraded` too, but the nodes stop, and the condition says so.
         degraded.is_none_or(|degraded| {
-            conditions::problems(degraded).iter().any(|(reason, _)| matches!(*reason, "Pausing" | "Paused"))
+            conditions::problems(degraded).iter().any(|(reason, _)| *reason == PAUSING || *reason == PAUSED)
         })
     }
 }

@@ -16,7 +16,11 @@ use crate::{
     rest::responses::Listing,
 };
 use kube::ResourceExt;
-use ottla_api::{KafkaConnector, conditions::Outcome};
+use ottla_api::{
+    KafkaConnector,
+    conditions::Outcome,
+    reasons::connector::{LIMIT_EXCEEDED, NOT_PERMITTED},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the operator should do with a resource.
@@ -125,7 +129,7 @@ fn check_permitted(acls: &AclSet, verdict: &dyn Fn(&Acl) -> AclVerdict) -> Resul
     for acl in acls {
         if let AclVerdict::Forbidden(problem) = verdict(acl) {
             let message = format!("the connector needs the ACL \"{acl}\", which is not permitted: {problem}");
-            return Err(Outcome::degraded("NotPermitted", message, false));
+            return Err(Outcome::degraded(NOT_PERMITTED, message, false));
         }
     }
     Ok(())
@@ -140,7 +144,7 @@ fn reserve(acls: &AclSet, scopes: &mut BTreeSet<AclScope>) -> Result<(), Outcome
             "with this connector, the workers' user would have more than {MAX_RULES} ACL rules; use prefixes \
              instead of names, or another KafkaConnect"
         );
-        return Err(Outcome::degraded("LimitExceeded", message, false));
+        return Err(Outcome::degraded(LIMIT_EXCEEDED, message, false));
     }
 
     scopes.extend(added.into_iter().cloned());

@@ -18,6 +18,7 @@ use ottla_api::{
         KafkaConnectSpec, KafkaConnectorSpec,
         properties::{SINK_GROUP, apache_sink_group, owned_connector_hint},
     },
+    reasons::connector::PLUGIN_NOT_FOUND,
     user::Permission,
 };
 
@@ -149,7 +150,7 @@ fn find_plugin<'a>(class: &str, facts: &WorkerFacts<'a>) -> Result<&'a Plugin, O
              KafkaConnect {}, or add the plugin to its spec.plugins",
             facts.connect.name_any()
         );
-        missing("PluginNotFound", message, facts.is_changing)
+        missing(PLUGIN_NOT_FOUND, message, facts.is_changing)
     })
 }
 

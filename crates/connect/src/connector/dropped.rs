@@ -5,7 +5,9 @@ use crate::{host::DeniedWrite, redaction};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use ottla_api::{KafkaConnector, conditions::Outcome, connect::DroppedRecords};
+use ottla_api::{
+    KafkaConnector, conditions::Outcome, connect::DroppedRecords, reasons::connector::RECORDS_DROPPED,
+};
 
 /// How long the `KafkaConnect` reports the loss of a connector without a resource.
 const UNMANAGED_REPORT_TIME: SignedDuration = SignedDuration::from_hours(1);
@@ -46,7 +48,7 @@ pub fn unmanaged_outcome(name: &str, denial: &DeniedWrite, now: Timestamp) -> Op
          {topic}; create a KafkaConnector with that name, and list the topic in its spec.writes"
     );
     (now.duration_since(denial.time) < UNMANAGED_REPORT_TIME)
-        .then(|| Outcome::warning("RecordsDropped", message))
+        .then(|| Outcome::warning(RECORDS_DROPPED, message))
 }
 
 /// The outcome of a connector that stays stopped.
@@ -58,7 +60,7 @@ pub fn outcome(dropped: &DroppedRecords) -> Outcome {
          set spec.state to running",
         dropped.topic
     );
-    Outcome::degraded("RecordsDropped", message, false)
+    Outcome::degraded(RECORDS_DROPPED, message, false)
 }
 
 /// Kafka Connect names a task's producer `connector-producer-NAME-TASK`.

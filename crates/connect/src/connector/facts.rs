@@ -1,7 +1,11 @@
 //! What a connector's spec is checked against.
 
 use crate::{rest::responses::Plugin, secrets::SecretSummaries, workers::spec::AppliedSpec};
-use ottla_api::{KafkaConnect, conditions::Outcome};
+use ottla_api::{
+    KafkaConnect,
+    conditions::Outcome,
+    reasons::{Reason, connector::INVALID_SPEC},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A connector's properties.
@@ -23,11 +27,11 @@ pub struct WorkerFacts<'a> {
 }
 
 pub fn invalid(message: String) -> Outcome {
-    Outcome::degraded("InvalidSpec", message, false)
+    Outcome::degraded(INVALID_SPEC, message, false)
 }
 
 /// Something that the workers lack. It may only be missing until they have restarted.
-pub fn missing(reason: &'static str, message: String, is_expected: bool) -> Outcome {
+pub fn missing(reason: Reason, message: String, is_expected: bool) -> Outcome {
     if is_expected {
         Outcome::progressing(reason, format!("{message}, or wait until the workers have restarted"))
     } else {

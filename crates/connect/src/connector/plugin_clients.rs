@@ -14,6 +14,7 @@ use crate::{
 use ottla_api::{
     conditions::Outcome,
     connect::properties::apache_sink_group,
+    reasons::connector::WORKERS_UNAVAILABLE,
     user::{
         Operation::{Create, DescribeConfigs, Read, Write},
         ResourceType::{Group, TransactionalId},
@@ -130,7 +131,7 @@ impl PluginClients<'_> {
     fn connection(&self) -> Result<&Config, Outcome> {
         let message =
             "waiting for the workers' credentials; if this lasts, check the conditions of the KafkaConnect";
-        self.facts.connection.as_ref().ok_or_else(|| Outcome::progressing("WorkersUnavailable", message))
+        self.facts.connection.as_ref().ok_or_else(|| Outcome::progressing(WORKERS_UNAVAILABLE, message))
     }
 
     /// Returns the property's value.

@@ -9,6 +9,7 @@ use kube::ResourceExt;
 use ottla_api::{
     conditions::Outcome,
     connect::names::{SECRETS_DIRECTORY, USER_DIRECTORY},
+    reasons::connector::SECRET_NOT_FOUND,
 };
 
 /// The usual names of Strimzi's and Kafka's providers, which manifests from elsewhere have.
@@ -75,7 +76,7 @@ fn check_provider(
          ${{dir:{SECRETS_DIRECTORY}/{name}:{key}}}, and add Secret {name} to spec.secrets of KafkaConnect {connect}"
     );
     let is_expected = facts.connect.spec.config.0.contains_key(&class);
-    Err(if is_expected { missing("SecretNotFound", message, true) } else { invalid(message) })
+    Err(if is_expected { missing(SECRET_NOT_FOUND, message, true) } else { invalid(message) })
 }
 
 /// Other providers are the user's own, or no providers at all but the syntax of a plugin.
@@ -108,7 +109,7 @@ fn check_placeholder(
         }
         _ => return Ok(()),
     };
-    Err(missing("SecretNotFound", format!("spec.config[{property}]: {problem}"), facts.is_changing))
+    Err(missing(SECRET_NOT_FOUND, format!("spec.config[{property}]: {problem}"), facts.is_changing))
 }
 
 fn check_secret(
@@ -140,5 +141,5 @@ fn check_secret(
         ),
         _ => return Ok(()),
     };
-    Err(missing("SecretNotFound", format!("spec.config[{property}]: {problem}"), is_expected))
+    Err(missing(SECRET_NOT_FOUND, format!("spec.config[{property}]: {problem}"), is_expected))
 }

@@ -8,6 +8,7 @@ use crate::{
 use ottla_api::{
     conditions::Outcome,
     connect::{KafkaConnectorStatus, RunState, TargetState, TaskStatus, names},
+    reasons::connector::{CONNECTOR_FAILED, NO_TASKS, TASK_FAILED, TASKS_PENDING},
 };
 
 const MAX_LISTED_TASKS: usize = 100;
@@ -44,18 +45,18 @@ pub fn outcome(target: TargetState, status: &ReportedStatus, redactor: Redactor<
     }
     if status.connector.state != expected {
         let message = format!("the connector is {:?}, and should be {word}", status.connector.state);
-        return Outcome::progressing("TasksPending", message);
+        return Outcome::progressing(TASKS_PENDING, message);
     }
     if let Some(task) = status.tasks.iter().find(|task| task.state != expected) {
         return Outcome::progressing(
-            "TasksPending",
+            TASKS_PENDING,
             format!("task {} is {:?}, and should be {word}", task.id, task.state),
         );
     }
 
     match target {
         TargetState::Running if status.tasks.is_empty() => {
-            Outcome::progressing("NoTasks", "the connector is running, but has created no tasks")
+            Outcome::progressing(NO_TASKS, "the connector is running, but has created no tasks")
         }
         TargetState::Stopped => Outcome::ready("the connector is stopped"),
         _ => Outcome::ready(format!("the connector and its tasks are {word}")),
@@ -65,11 +66,11 @@ pub fn outcome(target: TargetState, status: &ReportedStatus, redactor: Redactor<
 fn failure(status: &ReportedStatus, redactor: Redactor<'_>) -> Option<Outcome> {
     let cause = redactor.quote(status.cause.as_ref()?);
     if status.connector.state == RunState::Failed {
-        return Some(Outcome::degraded("ConnectorFailed", format!("the connector failed: {cause}"), false));
+        return Some(Outcome::degraded(CONNECTOR_FAILED, format!("the connector failed: {cause}"), false));
     }
 
     let task = status.tasks.iter().find(|task| task.state == RunState::Failed)?;
-    Some(Outcome::degraded("TaskFailed", format!("task {} failed: {cause}", task.id), false))
+    Some(Outcome::degraded(TASK_FAILED, format!("task {} failed: {cause}", task.id), false))
 }
 
 /// Sets the state and the tasks. `reported` is `None` if the connector does not exist.

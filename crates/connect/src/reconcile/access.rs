@@ -23,6 +23,7 @@ use ottla_api::{
     KafkaConnect,
     conditions::Outcome,
     connect::{KafkaConnectSpec, names},
+    reasons::connect::{CONFLICT, NAME_TAKEN, TOPIC_NOT_READY, USER_NOT_READY},
     user::AuthenticationType,
 };
 use serde_json::Value;
@@ -55,7 +56,7 @@ impl ConnectLoop {
         };
 
         // Workers that cannot get their user should leave no topics behind.
-        let is_name_taken = matches!(&user, Err(Blocker::Problem(outcome)) if outcome.reason == "NameTaken");
+        let is_name_taken = matches!(&user, Err(Blocker::Problem(outcome)) if outcome.reason == NAME_TAKEN);
         blockers.extend(user.err());
         if !is_name_taken {
             for (field, topic) in pass.connect.storage_topics().by_field() {
@@ -87,7 +88,7 @@ impl ConnectLoop {
         let name = names::workers(&self.key.name);
         let existing = self.observed.owned(Kind::User, &name).filter(|user| !json::is_terminating(user));
         let current = existing.map(access::user_acls).unwrap_or_default();
-        let readiness = existing.map(|user| access::check_ready(user, "UserNotReady"));
+        let readiness = existing.map(|user| access::check_ready(user, USER_NOT_READY));
         match readiness {
             Some(Ok(())) => self.granted_acls.clone_from(&current),
             _ => self.granted_acls.retain(|acl| current.contains(acl)),
@@ -105,7 +106,7 @@ impl ConnectLoop {
         match readiness {
             Some(Err(outcome)) if !is_degraded(&outcome) => Err(Blocker::Transient(outcome)),
             Some(result) => Ok(result?),
-            None => Err(Outcome::progressing("UserNotReady", format!("waiting for KafkaUser {name}")).into()),
+            None => Err(Outcome::progressing(USER_NOT_READY, format!("waiting for KafkaUser {name}")).into()),
         }
     }
 
@@ -228,9 +229,7 @@ impl ConnectLoop {
         let resource = self.observed.owned(Kind::Topic, &name);
         let has_resource = resource.is_some();
         let has_lost_conflict = resource.is_some_and(|resource| {
-            json::items(resource, "/status/conditions")
-                .iter()
-                .any(|it| json::text(it, "/reason") == "Conflict")
+            json::items(resource, "/status/conditions").iter().any(|it| json::text(it, "/reason") == CONFLICT)
         });
 
         let facts = kafka.view.topic(topic);
@@ -245,8 +244,8 @@ impl ConnectLoop {
         }
         self.observed
             .owned(Kind::Topic, &name)
-            .map_or(Ok(()), |resource| access::check_ready(resource, "TopicNotReady"))?;
-        Err(Outcome::progressing("TopicNotReady", format!("waiting for topic {topic}")).into())
+            .map_or(Ok(()), |resource| access::check_ready(resource, TOPIC_NOT_READY))?;
+        Err(Outcome::progressing(TOPIC_NOT_READY, format!("waiting for topic {topic}")).into())
     }
 }
 

@@ -7,6 +7,7 @@ use crate::{
     workers::objects::{DESIRED_DIGEST, belongs_to},
 };
 use ottla_api::conditions::Outcome;
+use ottla_api::reasons::connect::{NAME_TAKEN, WORKERS_STARTING};
 use serde_json::{Value, json};
 
 impl ConnectLoop {
@@ -28,7 +29,7 @@ impl ConnectLoop {
             // `desired` may have been built on the assumption that it does not exist.
             if !was_known || json::is_terminating(live) {
                 let message = format!("{subject} is being created or deleted");
-                return Err(Blocker::Transient(Outcome::progressing("WorkersStarting", message)));
+                return Err(Blocker::Transient(Outcome::progressing(WORKERS_STARTING, message)));
             }
             if json::annotation(live, DESIRED_DIGEST) == Some(&digest)
                 && self.is_unchanged(kind, live, &desired)
@@ -70,7 +71,7 @@ pub(super) fn name_taken(subject: &str) -> Outcome {
         "{subject} exists and does not belong to this KafkaConnect, which needs that name; check what uses it \
          before you delete it, or give the KafkaConnect another name"
     );
-    Outcome::degraded("NameTaken", message, false)
+    Outcome::degraded(NAME_TAKEN, message, false)
 }
 
 fn content_digest(object: &Value) -> String {

@@ -25,6 +25,7 @@ use ottla_api::{
     KafkaConnector,
     conditions::{self, ConditionType, Outcome, State},
     connect::{KafkaConnectSpec, KafkaConnectorStatus, RunState, names::FINALIZER},
+    reasons::connector::{CONNECT_NOT_FOUND, WORKERS_STOPPED, WORKERS_UNAVAILABLE},
 };
 use serde_json::json;
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
@@ -112,7 +113,7 @@ impl ConnectLoop {
             "spec.connect: KafkaConnect {} does not exist in this namespace; create it",
             self.key.name
         );
-        let outcome = Outcome::degraded("ConnectNotFound", message, false);
+        let outcome = Outcome::degraded(CONNECT_NOT_FOUND, message, false);
         let mut result = Ok(());
         for parsed in Vec::from_iter(self.observed.connectors.values().cloned()) {
             let mut status =
@@ -331,7 +332,7 @@ fn unavailable(pass: &Pass, problem: &str) -> Outcome {
     let connect = pass.connect.name_any();
     if let Some(stop) = pass.stop.as_ref().filter(|stop| stop.state == State::Stopped) {
         let message = format!("the workers of KafkaConnect {connect} are stopped: {}", stop.message);
-        return Outcome { reason: "WorkersStopped", message, state: State::Stopped };
+        return Outcome { reason: WORKERS_STOPPED, message, state: State::Stopped };
     }
 
     let message = format!("{problem}; check the conditions of KafkaConnect {connect}");
@@ -341,9 +342,9 @@ fn unavailable(pass: &Pass, problem: &str) -> Outcome {
         .as_ref()
         .is_some_and(|status| conditions::is_true(ConditionType::Degraded, &status.conditions))
     {
-        Outcome::degraded("WorkersUnavailable", message, false)
+        Outcome::degraded(WORKERS_UNAVAILABLE, message, false)
     } else {
-        Outcome::progressing("WorkersUnavailable", message)
+        Outcome::progressing(WORKERS_UNAVAILABLE, message)
     }
 }
 

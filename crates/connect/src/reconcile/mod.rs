@@ -39,6 +39,7 @@ use listing::{LargeResponses, ListingReader};
 use monitor::WorkerMonitor;
 use observed::Observed;
 use ottla_api::conditions::Outcome;
+use ottla_api::reasons::connect::APPLY_REFUSED;
 use ownership::OwnershipSync;
 use secret_cache::SecretCache;
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
@@ -95,7 +96,7 @@ impl From<Outcome> for Blocker {
 
 impl From<KubeError> for Blocker {
     fn from(error: KubeError) -> Self {
-        let outcome = Outcome::degraded("ApplyRefused", error.to_string(), false);
+        let outcome = Outcome::degraded(APPLY_REFUSED, error.to_string(), false);
         if error.is_rejection() { Self::Problem(outcome) } else { Self::Transient(outcome) }
     }
 }

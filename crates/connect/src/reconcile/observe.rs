@@ -21,6 +21,7 @@ use ottla_api::{
     KafkaCluster, KafkaConnect,
     conditions::{Outcome, State},
     connect::{KafkaConnectSpec, names},
+    reasons::connect::{CLUSTER_NOT_FOUND, CLUSTER_NOT_READY, HIBERNATED, NOT_PERMITTED, SCALED_TO_ZERO},
 };
 use std::{collections::BTreeSet, rc::Rc};
 use tokio::time::Instant;
@@ -143,10 +144,10 @@ impl ConnectLoop {
             |reason, message: &str| Outcome { reason, message: message.to_owned(), state: State::Stopped };
         let not_ready = || {
             let message = format!("waiting for KafkaCluster {name}; if this lasts, check its conditions");
-            Blocker::Transient(Outcome::progressing("ClusterNotReady", message))
+            Blocker::Transient(Outcome::progressing(CLUSTER_NOT_READY, message))
         };
         let scaled_to_zero =
-            (connect.spec.replicas == 0).then(|| stopped("ScaledToZero", "spec.replicas is 0"));
+            (connect.spec.replicas == 0).then(|| stopped(SCALED_TO_ZERO, "spec.replicas is 0"));
 
         match self.shared.host.cluster(&namespace, name) {
             // Workers that kept running would write offsets to a restored cluster that lacks their records.
@@ -154,12 +155,12 @@ impl ConnectLoop {
                 let message = format!(
                     "spec.cluster: KafkaCluster {name} does not exist in namespace {namespace}; create it"
                 );
-                let outcome = Outcome::degraded("ClusterNotFound", message, false);
+                let outcome = Outcome::degraded(CLUSTER_NOT_FOUND, message, false);
                 (None, Some(outcome.clone()), Err(outcome.into()))
             }
             ClusterLookup::Unreadable => (None, scaled_to_zero, Err(not_ready())),
             ClusterLookup::Found(cluster, _) if cluster.is_hibernated() => {
-                let outcome = stopped("Hibernated", &format!("KafkaCluster {name} is hibernated"));
+                let outcome = stopped(HIBERNATED, &format!("KafkaCluster {name} is hibernated"));
                 (Some(cluster), Some(outcome.clone()), Err(outcome.into()))
             }
             ClusterLookup::Found(cluster, view) => {
@@ -173,7 +174,7 @@ impl ConnectLoop {
                 // A tenant controls the topics of these workers, so they must not keep running.
                 let exposure = match &kafka {
                     Err(Blocker::Problem(outcome)) if !connect.belongs_to_tenant() => {
-                        Some(outcome.clone()).filter(|outcome| outcome.reason == "NotPermitted")
+                        Some(outcome.clone()).filter(|outcome| outcome.reason == NOT_PERMITTED)
                     }
                     _ => None,
                 };

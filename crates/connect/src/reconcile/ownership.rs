@@ -11,6 +11,7 @@ use crate::{
 };
 use kube::ResourceExt;
 use ottla_api::conditions::Outcome;
+use ottla_api::reasons::connect::{TOPIC_NOT_READY, WORKERS_STARTING};
 use tokio::time::Instant;
 
 /// A change of the leader, or a topic that was just created, causes fewer failures in a row.
@@ -68,7 +69,7 @@ impl OwnershipSync {
             "{}; no new worker or connector starts until the operator can update the workers' config topic",
             failure.message
         );
-        Some(Outcome::degraded("TopicNotReady", message, false))
+        Some(Outcome::degraded(TOPIC_NOT_READY, message, false))
     }
 }
 
@@ -84,7 +85,7 @@ impl ConnectLoop {
 
         if !self.has_started_workers(pass) {
             let message = format!("checking topic {topic} for connectors whose resource was deleted");
-            pass.stop.get_or_insert(Outcome::progressing("WorkersStarting", message));
+            pass.stop.get_or_insert(Outcome::progressing(WORKERS_STARTING, message));
         } else if self.kube.is_connector_crd_deleted().await? {
             // Deleting the CRD leaves the connectors running.
             return Ok(None);

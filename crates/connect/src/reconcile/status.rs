@@ -16,6 +16,7 @@ use ottla_api::{
         KafkaConnectStatus,
         names::{self, REST_PORT},
     },
+    reasons::connect::WORKER_UNHEALTHY,
 };
 use serde_json::json;
 use std::time::Duration;
@@ -105,7 +106,7 @@ impl ConnectLoop {
                 if outcome.state == State::Ready
                     && self.missing_listing.elapsed() >= Some(TRANSIENT_TIMEOUT) =>
             {
-                Some(Outcome::degraded("WorkerUnhealthy", problem, false))
+                Some(Outcome::degraded(WORKER_UNHEALTHY, problem, false))
             }
             Ok(_) if outcome.state == State::Ready => {
                 let undeclared = self.undeclared_writes.values().next().map(UndeclaredWrite::outcome);

@@ -11,7 +11,9 @@ use crate::{
     redaction,
     rest::{RestError, RestRequest, responses},
 };
-use ottla_api::{conditions::Outcome, connect::RunState, user::Operation};
+use ottla_api::{
+    conditions::Outcome, connect::RunState, reasons::connect::UNDECLARED_TOPIC, user::Operation,
+};
 use std::collections::BTreeMap;
 
 /// A topic that a source has written, and that no connector's spec allows.
@@ -28,7 +30,7 @@ impl UndeclaredWrite {
              records without the ACL, so the operator keeps that; add the topic to spec.writes of its \
              KafkaConnector"
         );
-        Outcome::warning("UndeclaredTopic", message)
+        Outcome::warning(UNDECLARED_TOPIC, message)
     }
 }
 

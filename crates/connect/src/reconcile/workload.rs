@@ -27,13 +27,14 @@ use ottla_api::{
     KafkaCluster, KafkaConnect,
     conditions::Outcome,
     connect::{KafkaConnectSpec, names},
+    reasons::connect::{CERTIFICATE_FAILED, CLUSTER_NOT_READY, USER_NOT_READY, WORKERS_STARTING},
 };
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 impl From<CertificateError> for Blocker {
     fn from(error: CertificateError) -> Self {
-        Self::Problem(Outcome::degraded("CertificateFailed", error.to_string(), false))
+        Self::Problem(Outcome::degraded(CERTIFICATE_FAILED, error.to_string(), false))
     }
 }
 
@@ -203,7 +204,7 @@ impl ConnectLoop {
 
         let Some(stateful_set) = revision::assign(stateful_set, self.observed.stateful_set()) else {
             let message = "waiting for Kubernetes to report the revision of the workers' StatefulSet";
-            return Err(Blocker::Transient(Outcome::progressing("WorkersStarting", message)));
+            return Err(Blocker::Transient(Outcome::progressing(WORKERS_STARTING, message)));
         };
         self.apply(Kind::StatefulSet, stateful_set).await
     }
@@ -225,13 +226,13 @@ impl ConnectLoop {
             if !self.observed.get(Kind::User, name).is_some_and(|user| is_of_cluster(user, &pass.connect)) {
                 let message =
                     format!("spec.user: this namespace has no KafkaUser {name} for that cluster; create it");
-                return Err(Outcome::degraded("UserNotReady", message, false).into());
+                return Err(Outcome::degraded(USER_NOT_READY, message, false).into());
             }
         }
 
         properties.ok_or_else(|| match (login, secret_name) {
             (Login::Anonymous(_), _) | (_, None) => Outcome::progressing(
-                "ClusterNotReady",
+                CLUSTER_NOT_READY,
                 "waiting for the address and the CA of the cluster's listener",
             )
             .into(),
@@ -239,7 +240,7 @@ impl ConnectLoop {
                 let message = format!(
                     "waiting for the credentials and the address in Secret {name}; see KafkaUser {name}"
                 );
-                Outcome::progressing("UserNotReady", message).into()
+                Outcome::progressing(USER_NOT_READY, message).into()
             }
         })
     }

@@ -23,6 +23,7 @@ use ottla_api::{
         names::{self, CONNECT},
         properties::{SINK_GROUP, apache_sink_group},
     },
+    reasons::connect::NOT_PERMITTED,
     user::{Operation, ResourceType},
 };
 use serde_json::{Value, json};
@@ -327,7 +328,7 @@ impl World {
         let name = json::text(user, "/spec/userName");
         if is_revoked {
             self.kafka.data.users.remove(name);
-            return Outcome::degraded("NotPermitted", "no KafkaTenant grants that", false);
+            return Outcome::degraded(NOT_PERMITTED, "no KafkaTenant grants that", false);
         }
 
         let mut annotations = user["spec"]["template"]["secret"]["metadata"]["annotations"].clone();

@@ -21,6 +21,7 @@ use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use ottla_api::{
     conditions::Outcome,
+    reasons::connect::NOT_PERMITTED,
     user::{AclRule, Operation},
 };
 use ottla_testkit::Rng;
@@ -418,7 +419,7 @@ impl KafkaView for SimulatedView {
     fn grant(&self, namespace: &str, group_id: &str) -> Result<Box<dyn TenantGrant>, Outcome> {
         match self.grant.clone().filter(|_| namespace == TENANT_NAMESPACE && group_id.starts_with(PREFIX)) {
             Some(grant) => Ok(Box::new(grant)),
-            None => Err(Outcome::degraded("NotPermitted", "no KafkaTenant grants that", false)),
+            None => Err(Outcome::degraded(NOT_PERMITTED, "no KafkaTenant grants that", false)),
         }
     }
 

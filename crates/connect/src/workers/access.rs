@@ -19,6 +19,10 @@ use ottla_api::{
         names::{self, USER_DIRECTORY},
     },
     names::{CA_FILE, trust_secret},
+    reasons::{
+        Reason,
+        connect::{NO_LISTENER, TOPIC_UNSUITABLE},
+    },
     user::{AuthenticationType, Operation, ResourceType},
 };
 use serde_json::{Value, json};
@@ -77,7 +81,7 @@ impl Login {
                 "KafkaCluster {} has no listener that the workers can use; add one with SCRAM or mutual TLS",
                 cluster.name_any()
             );
-            Outcome::degraded("NoListener", message, false)
+            Outcome::degraded(NO_LISTENER, message, false)
         })
     }
 
@@ -233,12 +237,12 @@ pub fn check_storage_topic(field: &str, topic: &str, facts: &TopicFacts) -> Resu
         "spec.storageTopics.{field}: topic {topic} exists, and {problem}; if it holds other data, create the \
          resource again with another topic"
     );
-    Err(Outcome::degraded("TopicUnsuitable", message, false))
+    Err(Outcome::degraded(TOPIC_UNSUITABLE, message, false))
 }
 
 /// Checks that a `KafkaUser` or `KafkaTopic` matches its spec. Otherwise reports its condition under
 /// `reason`.
-pub fn check_ready(resource: &Value, reason: &'static str) -> Result<(), Outcome> {
+pub fn check_ready(resource: &Value, reason: Reason) -> Result<(), Outcome> {
     let all: Vec<Condition> = json::parse(resource, "/status/conditions").unwrap_or_default();
     let subject = format!("{} {}", json::text(resource, "/kind"), json::name(resource));
     let is_current = |condition: &&Condition| condition.observed_generation == json::generation(resource);

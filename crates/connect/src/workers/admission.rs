@@ -5,7 +5,11 @@ use crate::{
     host::{AclVerdict, KafkaView, TenantGrant},
 };
 use kube::ResourceExt;
-use ottla_api::{KafkaCluster, KafkaConnect, conditions::Outcome};
+use ottla_api::{
+    KafkaCluster, KafkaConnect,
+    conditions::Outcome,
+    reasons::connect::{CONFLICT, NAME_TAKEN, NOT_PERMITTED},
+};
 use std::collections::BTreeMap;
 
 /// The namespace and name of a `KafkaConnect`.
@@ -48,7 +52,7 @@ impl GroupClaims {
                 "{shared} is used by KafkaConnect {}/{}; create this resource again with another name for it",
                 owner.namespace, owner.name
             );
-            return Err(Outcome::degraded("Conflict", message, false));
+            return Err(Outcome::degraded(CONFLICT, message, false));
         }
 
         self.0.insert(key.clone(), claim);
@@ -86,7 +90,7 @@ impl Admission {
                     "spec.storageTopics.{field}: {topic} does not start with {prefix}, the prefix of this \
                      namespace's KafkaTenant; create the resource again with such a name"
                 );
-                return Err(Outcome::degraded("NotPermitted", message, false));
+                return Err(Outcome::degraded(NOT_PERMITTED, message, false));
             }
         }
         Ok(Self { grant: Some(grant) })
@@ -117,7 +121,7 @@ fn check_outside_tenants(connect: &KafkaConnect, view: &dyn KafkaView) -> Result
                 "{field}: {name} starts with {prefix}, so the KafkaTenant with that prefix could control these \
                  workers; run them in a namespace of that tenant, or change its prefix"
             );
-            return Err(Outcome::degraded("NotPermitted", message, false));
+            return Err(Outcome::degraded(NOT_PERMITTED, message, false));
         }
     }
     Ok(())
@@ -150,5 +154,5 @@ pub fn user_name_taken(name: &str, problem: &str) -> Outcome {
         "spec.groupId: the workers need the user name {name}, which {problem}; set spec.user to a KafkaUser \
          of yours, or create the resource again with another groupId and, to keep the offsets, the same storageTopics"
     );
-    Outcome::degraded("NameTaken", message, false)
+    Outcome::degraded(NAME_TAKEN, message, false)
 }

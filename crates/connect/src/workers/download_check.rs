@@ -17,6 +17,7 @@ use kube::ResourceExt;
 use ottla_api::{
     conditions::Outcome,
     connect::{KafkaConnectSpec, names},
+    reasons::connect::{CHECKING_DOWNLOADS, DOWNLOAD_FAILED},
 };
 use serde_json::{Value, json};
 
@@ -79,10 +80,10 @@ pub fn result(pod: &Value, now: Timestamp) -> Result<(), Outcome> {
         }
         (Progress::Pending, None) => {
             let message = format!("pod {name} tries the downloads before the workers restart");
-            return Err(Outcome::progressing("CheckingDownloads", message));
+            return Err(Outcome::progressing(CHECKING_DOWNLOADS, message));
         }
     };
-    Err(Outcome::degraded("DownloadFailed", format!("{problem}; no worker is restarted"), false))
+    Err(Outcome::degraded(DOWNLOAD_FAILED, format!("{problem}; no worker is restarted"), false))
 }
 
 /// Whether the pod has to be created again, because it will make no further attempt.

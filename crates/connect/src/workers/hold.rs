@@ -11,6 +11,7 @@ use ottla_api::{
     KafkaCluster, KafkaConnect,
     conditions::{self, ConditionType, Outcome, State},
     connect::names::RESUMED_ON,
+    reasons::connect::HELD_AFTER_RESTORE,
 };
 
 /// The condition of workers that must not start yet.
@@ -39,7 +40,7 @@ pub fn check(
         cluster.name_any(),
         connect.cluster_namespace(),
     );
-    Some(Outcome { reason: "HeldAfterRestore", message, state: State::Stopped })
+    Some(Outcome { reason: HELD_AFTER_RESTORE, message, state: State::Stopped })
 }
 
 /// Such resources are production's too, even if the backup lacks their config topic.

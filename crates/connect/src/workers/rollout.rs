@@ -5,6 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use ottla_api::{
     conditions::{Outcome, State},
     connect::names,
+    reasons::connect::{DOWNLOAD_FAILED, ROLLING_RESTART, WORKER_UNHEALTHY, WORKERS_STARTING},
 };
 
 /// How long a rolling restart waits for tasks to be assigned. One that never is must not block it.
@@ -72,7 +73,7 @@ impl<'a> Rollout<'a> {
             self.desired().find_map(|worker| Some((&worker.pod.name, worker.pod.download_error.as_ref()?)));
         if let Some((pod, error)) = download {
             return Outcome::degraded(
-                "DownloadFailed",
+                DOWNLOAD_FAILED,
                 format!("pod {pod} cannot start: {error}"),
                 is_serving,
             );
@@ -81,18 +82,18 @@ impl<'a> Rollout<'a> {
         let failed = self.desired().find_map(|worker| Some((&worker.pod.name, worker.pod.failure.as_ref()?)));
         if let Some((pod, failure)) = failed {
             let message = format!("pod {pod} {failure}; see kubectl describe pod {pod}, and its log");
-            return Outcome::degraded("WorkerUnhealthy", message, is_serving);
+            return Outcome::degraded(WORKER_UNHEALTHY, message, is_serving);
         }
 
         let state = if is_serving { State::ReadyProgressing } else { State::Progressing };
         let outdated = self.outdated().count();
         match self.first_problem() {
-            Some(message) if is_overdue => Outcome::degraded("WorkerUnhealthy", message, is_serving),
+            Some(message) if is_overdue => Outcome::degraded(WORKER_UNHEALTHY, message, is_serving),
             _ if outdated > 0 => {
                 let message = format!("{outdated} of {} workers still have to restart", self.replicas);
-                Outcome { reason: "RollingRestart", message, state }
+                Outcome { reason: ROLLING_RESTART, message, state }
             }
-            Some(message) => Outcome { reason: "WorkersStarting", message, state },
+            Some(message) => Outcome { reason: WORKERS_STARTING, message, state },
             None => Outcome::ready("all workers are healthy"),
         }
     }

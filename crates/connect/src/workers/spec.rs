@@ -10,6 +10,7 @@ use ottla_api::{
         properties::owned_worker_hint,
     },
     names,
+    reasons::connect::{INVALID_SPEC, NOT_PERMITTED, SECRET_NOT_FOUND},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -178,7 +179,7 @@ impl ExactlyOnce {
 
 /// Checks what the CRD cannot check.
 pub fn validate(spec: &KafkaConnectSpec, is_tenant: bool, secrets: &SecretSummaries) -> Result<(), Outcome> {
-    let invalid = |message| Outcome::degraded("InvalidSpec", message, false);
+    let invalid = |message| Outcome::degraded(INVALID_SPEC, message, false);
     for check in [check_config, check_pods, containers::check_sidecars, downloads::check, logging::check] {
         check(spec).map_err(invalid)?;
     }
@@ -188,10 +189,10 @@ pub fn validate(spec: &KafkaConnectSpec, is_tenant: bool, secrets: &SecretSummar
             "spec.config[{EXACTLY_ONCE}]: a tenant cannot use it, because Kafka Connect needs a transactional ID \
              outside the tenant's prefix; remove it"
         );
-        return Err(Outcome::degraded("NotPermitted", message, false));
+        return Err(Outcome::degraded(NOT_PERMITTED, message, false));
     }
 
-    check_secrets(spec, secrets).map_err(|message| Outcome::degraded("SecretNotFound", message, false))
+    check_secrets(spec, secrets).map_err(|message| Outcome::degraded(SECRET_NOT_FOUND, message, false))
 }
 
 /// Checks that running workers can go from one spec to the next in a rolling restart. `is_rolled_out` tells
@@ -214,7 +215,7 @@ pub fn check_transition(
         "spec.config[{EXACTLY_ONCE}]: all running workers must have the value preparing between disabled and \
          enabled; set preparing, and wait for the rolling restart"
     );
-    Err(Outcome::degraded("InvalidSpec", message, false))
+    Err(Outcome::degraded(INVALID_SPEC, message, false))
 }
 
 fn check_config(spec: &KafkaConnectSpec) -> Result<(), String> {

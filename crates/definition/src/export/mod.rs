@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use ottla_api::export::{ExportedVersions, RESTORE_CAS};
 use ottla_api::names;
+use ottla_api::reasons::Reason;
+use ottla_api::reasons::cluster::{
+    INVALID_SPEC, REFERENCE_NOT_FOUND, RESTORE_REFUSED, STORE_CHANGE_REFUSED, STORE_UNUSABLE,
+};
 use ottla_client::admin::fingerprint;
 use serde_json::Value;
 
@@ -17,8 +21,8 @@ use crate::portable::to_portable;
 use crate::secrets::{ca_fingerprints, is_generated};
 
 /// Condition reasons that mean the brokers may be writing to a different object store than the spec names.
-const SPEC_REJECTIONS: [&str; 5] =
-    ["InvalidSpec", "StoreChangeRefused", "StoreUnusable", "ReferenceNotFound", "RestoreRefused"];
+const SPEC_REJECTIONS: [Reason; 5] =
+    [INVALID_SPEC, STORE_CHANGE_REFUSED, STORE_UNUSABLE, REFERENCE_NOT_FOUND, RESTORE_REFUSED];
 
 /// The content of an export file.
 #[derive(Debug)]
@@ -88,7 +92,7 @@ fn check_restorable(cluster: &Value) -> Result<(), ExportError> {
 
     let is_observed =
         cluster.pointer("/status/observedGeneration") == cluster.pointer("/metadata/generation");
-    let is_rejected = SPEC_REJECTIONS.iter().any(|reason| has_reason(cluster, reason));
+    let is_rejected = SPEC_REJECTIONS.into_iter().any(|reason| has_reason(cluster, reason));
     let is_change_pending = status_warnings(cluster).any(|warning| warning.starts_with("spec.backup"));
     if !is_observed || is_rejected || is_change_pending {
         return Err(ExportError::SpecNotInEffect);

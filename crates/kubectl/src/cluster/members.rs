@@ -4,6 +4,9 @@
 use std::collections::BTreeSet;
 
 use ottla_api::KafkaTenant;
+use ottla_api::reasons::Reason;
+use ottla_api::reasons::connect::{CLUSTER_NOT_FOUND, HIBERNATED, SCALED_TO_ZERO};
+use ottla_api::reasons::connector::WORKERS_STOPPED;
 use serde_json::Value;
 
 use super::{Cluster, DependentResource, TOPIC_AND_USER_KINDS, read_tenant};
@@ -13,7 +16,7 @@ use crate::object::{CONNECT, has_reason, kind};
 
 const TENANTS: &str = "kafkatenants.ottla.dev";
 /// The reasons of workers and connectors that are stopped on purpose.
-const STOP_REASONS: [&str; 3] = ["Hibernated", "ScaledToZero", "WorkersStopped"];
+const STOP_REASONS: [Reason; 3] = [HIBERNATED, SCALED_TO_ZERO, WORKERS_STOPPED];
 
 /// Lists resources of the given kinds in one namespace, or in all.
 type List<'a> = &'a dyn Fn(&str, Option<&str>) -> anyhow::Result<Vec<Value>>;
@@ -67,14 +70,14 @@ impl DependentResources {
                 connect_resources::connect_of(object, objects)
             };
             let resource = DependentResource::of_connect(object, connect.unwrap_or(&Value::Null))?;
-            let is_stopped = STOP_REASONS.iter().any(|reason| has_reason(object, reason));
+            let is_stopped = STOP_REASONS.into_iter().any(|reason| has_reason(object, reason));
 
             if resource.refers_to(cluster) {
                 self.connect_resources.push(object.clone());
                 if resource.needs_attention() && !is_stopped {
                     self.unreconciled.push(resource);
                 }
-            } else if connect.is_none() || has_reason(object, "ClusterNotFound") {
+            } else if connect.is_none() || has_reason(object, CLUSTER_NOT_FOUND) {
                 self.orphans.push(resource);
             }
         }
@@ -154,7 +157,7 @@ impl DependentResources {
         let is_namespace_allowed =
             *namespace == cluster.metadata.namespace || tenant_namespaces.contains(namespace);
         let has_no_cluster =
-            resource.conditions.iter().any(|condition| condition.reason == "ClusterNotFound");
+            resource.conditions.iter().any(|condition| condition.reason == CLUSTER_NOT_FOUND);
         if is_namespace_allowed && resource.refers_to(cluster) {
             self.unreconciled.push(resource);
         } else if resource.refers_to(cluster) || (is_namespace_allowed && has_no_cluster) {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use ottla_api::connect::names::connector_path;
+use ottla_api::reasons::connector::CONFLICT;
 use serde_json::Value;
 
 use super::offsets::ConnectorOffsets;
@@ -120,7 +121,7 @@ fn set_offsets(
 /// The path of the resource's connector in the REST API.
 fn path_of(resource: &Value) -> anyhow::Result<String> {
     ensure!(
-        !has_reason(resource, "Conflict"),
+        !has_reason(resource, CONFLICT),
         "KafkaConnector {} does not own its connector; use the resource that its Ready condition names",
         name(resource)
     );

@@ -20,6 +20,7 @@ use ottla_api::cluster::state_listener_security;
 use ottla_api::conditions;
 use ottla_api::export::{RESTORE_CAS, ca_secrets};
 use ottla_api::names::{self, OWNER};
+use ottla_api::reasons::cluster::RESTORE_REFUSED;
 use ottla_api::user::EXPORTED_AT;
 use ottla_definition::portable::{to_portable, with_explicit_group};
 use ottla_definition::secrets::ca_fingerprints;
@@ -255,7 +256,7 @@ fn target_state(cluster: &Value, live_objects: &LiveObjects<'_>) -> TargetState 
     match (has_started, has_same_restore(existing, cluster)) {
         (true, true) => TargetState::Restoring,
         (false, true) => TargetState::Free,
-        (false, false) if has_reason(existing, "RestoreRefused") => TargetState::Free,
+        (false, false) if has_reason(existing, RESTORE_REFUSED) => TargetState::Free,
         (_, false) => TargetState::Occupied,
     }
 }

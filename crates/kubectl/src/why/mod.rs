@@ -2,7 +2,11 @@
 //! users and connectors, with the advice from [`ottla_api::reasons`].
 
 use ottla_api::conditions::{self, ConditionType};
-use ottla_api::reasons::{NextStep, Reason};
+use ottla_api::reasons::cluster::{
+    CLOSING, EXPORT_OUTDATED, NODE_WAITS, NOT_EXPORTED, NOT_SEEN, RESTORE_PENDING, ROLLOUT_HELD,
+    TOPIC_DELETION_HELD,
+};
+use ottla_api::reasons::{self, NextStep, Reason};
 use ottla_backup::RESTORE_FAILURE_PREFIX;
 use regex::Regex;
 
@@ -34,7 +38,12 @@ impl Finding {
         format!("{}: {}", self.reason, self.message)
     }
 
-    fn new(kind: &str, reason: &str, message: &str, command: Option<String>) -> Self {
+    fn of_cluster(reason: Reason, message: &str, command: Option<String>) -> Self {
+        Self::reported(CLUSTER, reason.as_str(), message, command)
+    }
+
+    /// For the reason in a status, which a newer operator may have written.
+    fn reported(kind: &str, reason: &str, message: &str, command: Option<String>) -> Self {
         Self {
             reason: reason.to_owned(),
             message: message.to_owned(),
@@ -88,7 +97,7 @@ pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, dependents: &Dependent
 
     let mut problems = findings(cluster, &dependents.unreconciled);
     problems
-        .extend(pending_deletions.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
+        .extend(pending_deletions.map(|message| Finding::of_cluster(TOPIC_DELETION_HELD, &message, None)));
     problems.extend(export_finding(cluster));
     problems
 }
@@ -123,9 +132,8 @@ pub fn findings(cluster: &Cluster, unreconciled: &[DependentResource]) -> Vec<Fi
     let mut problems = Vec::new();
     if !cluster.is_generation_observed() {
         let command = "get pods --all-namespaces --selector=app.kubernetes.io/name=ottla-operator".to_owned();
-        problems.push(Finding::new(
-            CLUSTER,
-            "NotSeen",
+        problems.push(Finding::of_cluster(
+            NOT_SEEN,
             "the operator has not reconciled the current spec yet",
             Some(command),
         ));
@@ -135,7 +143,7 @@ pub fn findings(cluster: &Cluster, unreconciled: &[DependentResource]) -> Vec<Fi
         .status
         .conditions
         .iter()
-        .filter(|condition| conditions::is_abnormal(condition) && condition.reason != "RolloutHeld")
+        .filter(|condition| conditions::is_abnormal(condition) && condition.reason != ROLLOUT_HELD)
     {
         for (reason, message) in conditions::problems(condition) {
             let finding = problem_finding(cluster, reason, message);
@@ -157,7 +165,7 @@ pub fn findings(cluster: &Cluster, unreconciled: &[DependentResource]) -> Vec<Fi
     let security_blockers =
         cluster.status.security.as_ref().map(|security| security.waiting.join("; ")).unwrap_or_default();
     problems.extend(
-        (!security_blockers.is_empty()).then(|| Finding::new(CLUSTER, "Closing", &security_blockers, None)),
+        (!security_blockers.is_empty()).then(|| Finding::of_cluster(CLOSING, &security_blockers, None)),
     );
     problems.extend(dependent_findings(cluster, unreconciled));
     problems
@@ -167,7 +175,7 @@ fn problem_finding(cluster: &Cluster, reason: &str, message: &str) -> Finding {
     let pod = cluster.status.nodes.iter().map(|node| node.pod()).find(|pod| message.contains(pod));
     let pods = pod.unwrap_or_else(|| cluster.selector());
 
-    let next_step = Reason::find(CLUSTER, reason).and_then(|known| known.next_step);
+    let next_step = reasons::advice(CLUSTER, reason).and_then(|advice| advice.next_step);
     let command = next_step.map(|step| match step {
         NextStep::DescribePod => format!("describe pod {pods}"),
         NextStep::ReadLogs => format!("logs --tail=50 {pods}"),
@@ -178,7 +186,7 @@ fn problem_finding(cluster: &Cluster, reason: &str, message: &str) -> Finding {
         NextStep::EditCluster => format!("edit {}", cluster.reference()),
         NextStep::AbortHanging => format!("ottla abort-hanging --kafka={}", cluster.metadata.name),
     });
-    Finding::new(CLUSTER, reason, message, command)
+    Finding::reported(CLUSTER, reason, message, command)
 }
 
 /// Extracts a restore failure. It only appears at the end of the message of a resulting problem, such as
@@ -191,7 +199,7 @@ fn failed_restore_finding(cluster: &Cluster, problems: &[Finding]) -> Option<Fin
     let remedy = "The brokers exit until the cause in the message is fixed, such as a wrong `spec.restore`, \
                   a cluster that is not empty or a damaged backup. See docs/operations/disaster-recovery.md.";
     Some(Finding {
-        reason: "RestorePending".to_owned(),
+        reason: RESTORE_PENDING.to_string(),
         message: format!("{RESTORE_FAILURE_PREFIX}{cause}"),
         advice: Some(remedy.to_owned()),
         command: Some(format!("edit {}", cluster.reference())),
@@ -211,7 +219,7 @@ fn rollout_finding(cluster: &Cluster) -> Option<Finding> {
 
     let node = rollout.node.map(|id| format!("node {id} is not being restarted: ")).unwrap_or_default();
     let reason = rollout.reason.as_deref().unwrap_or_default();
-    Some(Finding::new(CLUSTER, "RolloutHeld", &format!("{node}{reason}"), command))
+    Some(Finding::of_cluster(ROLLOUT_HELD, &format!("{node}{reason}"), command))
 }
 
 /// Nodes with a pending action outside the rollout plan, such as a drain, unless it is already `reported`.
@@ -221,21 +229,22 @@ fn node_findings(cluster: &Cluster, reported: &[Finding]) -> Vec<Finding> {
     let nodes = cluster.status.nodes.iter().filter(|node| !is_planned(node.id));
     let messages = nodes.filter_map(|node| Some(format!("node {} {}", node.id, node.pending.as_ref()?)));
     let unreported = messages.filter(|text| reported.iter().all(|finding| !finding.message.contains(text)));
-    unreported.map(|text| Finding::new(CLUSTER, "NodeWaits", &text, None)).collect()
+    unreported.map(|text| Finding::of_cluster(NODE_WAITS, &text, None)).collect()
 }
 
 /// The backup alone cannot restore the CAs and the Secrets. An export requires at least one restore point.
 fn export_finding(cluster: &Cluster) -> Option<Finding> {
-    let reason =
-        cluster.status.backup.as_ref().filter(|backup| backup.newest_point.is_some())?.secrets.as_str();
-    let message = match reason {
-        "NotExported" => "the Secrets and resources that a restore needs have not been exported",
-        "ExportOutdated" => "Secrets or resources that a restore needs have changed since the last export",
-        _ => return None,
+    let backup = cluster.status.backup.as_ref().filter(|backup| backup.newest_point.is_some())?;
+    let (reason, message) = if backup.secrets == NOT_EXPORTED {
+        (NOT_EXPORTED, "the Secrets and resources that a restore needs have not been exported")
+    } else if backup.secrets == EXPORT_OUTDATED {
+        (EXPORT_OUTDATED, "Secrets or resources that a restore needs have changed since the last export")
+    } else {
+        return None;
     };
 
     let command = format!("ottla backup export FILE --kafka={}", cluster.metadata.name);
-    Some(Finding::new(CLUSTER, reason, message, Some(command)))
+    Some(Finding::of_cluster(reason, message, Some(command)))
 }
 
 /// Groups resources with the same kind, reason and message into one finding.
@@ -244,7 +253,7 @@ fn dependent_findings(cluster: &Cluster, resources: &[DependentResource]) -> Vec
     for DependentResource { kind, metadata, conditions, .. } in resources {
         let ready = conditions::find(ConditionType::Ready, conditions);
         let (reason, message) = ready
-            .map_or(("NotSeen", "not reconciled by the operator yet"), |condition| {
+            .map_or((NOT_SEEN.as_str(), "not reconciled by the operator yet"), |condition| {
                 (&condition.reason, &condition.message)
             });
         groups.entry((kind.as_str(), reason, message)).or_default().push(metadata);
@@ -263,7 +272,10 @@ fn dependent_findings(cluster: &Cluster, resources: &[DependentResource]) -> Vec
             .first()
             .map(|resource| format!("describe {}.ottla.dev/{}", kind.to_lowercase(), resource.name));
         let namespace = group.first().map(|resource| resource.namespace.clone());
-        Finding { namespace, ..Finding::new(kind, reason, &format!("{kind} {names}: {message}"), command) }
+        Finding {
+            namespace,
+            ..Finding::reported(kind, reason, &format!("{kind} {names}: {message}"), command)
+        }
     };
     groups.into_iter().map(finding).collect()
 }
@@ -277,7 +289,7 @@ fn join_truncated(names: &[String]) -> String {
 
 /// The reason's advice, with links as paths.
 fn advice(kind: &str, reason: &str) -> Option<String> {
-    let remedy = Reason::find(kind, reason)?.advice;
+    let remedy = reasons::advice(kind, reason)?.text;
     Some(Regex::new(r"\[(.*?)\]\((.*?)\)").ok()?.replace_all(remedy, "$1 (docs/operations/$2)").into_owned())
 }
 

@@ -206,7 +206,7 @@ fn restore_advice_covers_causes_outside_the_spec() {
 #[test]
 fn warnings_come_after_the_problems() {
     let demo = cluster(&json!({}), &json!({"warnings": ["other"]}));
-    let problems = vec![Finding::new(CLUSTER, "A", "b", None)];
+    let problems = vec![Finding::reported(CLUSTER, "A", "b", None)];
 
     assert_eq!(
         report(&Kubectl::default(), &demo, &DependentResources::default(), problems),

@@ -13,6 +13,10 @@ use crate::{
     digest::digest,
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use ottla_api::reasons::{
+    Reason,
+    cluster::{NO_DEFAULT_STORAGE_CLASS, STORAGE_CLASS_NOT_FOUND},
+};
 use serde_json::json;
 
 /// Whether the node exists, and has neither mounted nor formatted this volume.
@@ -82,7 +86,7 @@ pub fn missing_class(
     volume: &NodeVolume,
     claim: Option<&PersistentVolumeClaim>,
     classes: &StorageClasses,
-) -> Option<(&'static str, String)> {
+) -> Option<(Reason, String)> {
     let phase = claim.and_then(|claim| claim.status.as_ref()?.phase.as_deref());
     let class = claim
         .and_then(|claim| claim.spec.as_ref()?.storage_class_name.as_deref())
@@ -92,9 +96,9 @@ pub fn missing_class(
     }
 
     let (reason, cause, fix) = match class {
-        Some(class) => ("StorageClassNotFound", format!("StorageClass {class} does not exist"), "create it"),
+        Some(class) => (STORAGE_CLASS_NOT_FOUND, format!("StorageClass {class} does not exist"), "create it"),
         None => (
-            "NoDefaultStorageClass",
+            NO_DEFAULT_STORAGE_CLASS,
             "there is no default StorageClass".to_owned(),
             "mark one as the default",
         ),
@@ -134,7 +138,7 @@ mod tests {
         withhold(&mut node, &pvcs, classes.as_ref(), &observed, &mut refusals);
         assert_eq!(node.spec_digest == full_digest, node.volumes.len() == 2);
         assert_eq!(refusals.blocker_of(node.id), None);
-        (node.volumes.len(), refusals.summary().map(|(reason, _)| reason))
+        (node.volumes.len(), refusals.summary().map(|(reason, _)| reason.as_str()))
     }
 
     #[test]

@@ -18,6 +18,10 @@ use ottla_api::{
     cluster::{LiveStatus, Mode},
     ids::NodeId,
     names,
+    reasons::{
+        Reason,
+        cluster::{BROKER_UNREACHED, CONFIGURATION_PENDING, CONFIGURATION_REFUSED},
+    },
 };
 use ottla_client::CallError;
 use ottla_quorum::{
@@ -36,11 +40,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Condition reason: the configuration is not in effect yet.
-pub const PENDING: &str = "ConfigurationPending";
-/// Condition reason: a ready broker is unreachable.
-pub const UNREACHABLE: &str = "BrokerUnreached";
-
 /// The result of applying the dynamic configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DynamicConfigOutcome {
@@ -51,7 +50,7 @@ pub struct DynamicConfigOutcome {
     /// The metadata is unavailable, so external configuration changes must be detected by polling.
     pub is_polled: bool,
     /// The reason and message if part of the configuration is not in effect.
-    pub not_in_effect: Option<(&'static str, String)>,
+    pub not_in_effect: Option<(Reason, String)>,
 }
 
 /// Records in the status which properties are about to be set. This must come first, because an unrecorded
@@ -309,7 +308,7 @@ impl ConfigUpdater<'_> {
         DynamicConfigOutcome { managed_keys, changes, not_in_effect, is_polled: false }
     }
 
-    fn not_in_effect(&self, pending: &Changes) -> Option<(&'static str, String)> {
+    fn not_in_effect(&self, pending: &Changes) -> Option<(Reason, String)> {
         let rejected = self.failures.rejected.iter().map(|((resource, key), why)| {
             format!(
                 "{}: rejected for {}: {why}",
@@ -319,7 +318,7 @@ impl ConfigUpdater<'_> {
         });
         let rejected: BTreeSet<_> = rejected.collect();
         if !rejected.is_empty() {
-            return Some(("ConfigurationRefused", join(rejected)));
+            return Some((CONFIGURATION_REFUSED, join(rejected)));
         }
 
         let unreachable = self
@@ -328,17 +327,21 @@ impl ConfigUpdater<'_> {
             .iter()
             .map(|(id, why)| format!("failed to configure node {id}: {why}; will retry"));
         if !self.failures.unreachable.is_empty() {
-            return Some((UNREACHABLE, join(unreachable)));
+            return Some((BROKER_UNREACHED, join(unreachable)));
         }
 
         if self.nodes.is_empty() {
-            return Some((PENDING, "no node is ready to apply the dynamic configuration yet".to_owned()));
+            return Some((
+                CONFIGURATION_PENDING,
+                "no node is ready to apply the dynamic configuration yet".to_owned(),
+            ));
         }
 
         let pending =
             pending.iter().map(|(resource, changes)| dynamic_config::describe_changes(resource, changes));
         let pending = join(pending);
-        (!pending.is_empty()).then(|| (PENDING, format!("configuration not in effect yet: {pending}")))
+        (!pending.is_empty())
+            .then(|| (CONFIGURATION_PENDING, format!("configuration not in effect yet: {pending}")))
     }
 
     fn field(&self, resource: &ConfigResource, key: &str) -> String {

@@ -9,7 +9,7 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
-use ottla_api::{KafkaCluster, names};
+use ottla_api::{KafkaCluster, names, reasons::events::EPHEMERAL_DATA_LOST};
 
 /// Removes the scheduling gate from the `gated_pods` that may start.
 ///
@@ -36,7 +36,7 @@ pub async fn start_pods(
             cluster.cluster_id
         );
         tracing::warn!(cluster = cluster.name, "{note}");
-        report::event(context, &resource.object_ref(&()), EventType::Warning, "EphemeralDataLost", note)
+        report::event(context, &resource.object_ref(&()), EventType::Warning, EPHEMERAL_DATA_LOST, note)
             .await;
     }
 

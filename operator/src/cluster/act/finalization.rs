@@ -9,7 +9,10 @@ use crate::{
     context::Context,
 };
 use k8s_openapi::api::core::v1::Pod;
-use ottla_api::rollout::FinalizationStatus;
+use ottla_api::{
+    reasons::{Reason, events::METADATA_VERSION_RAISED},
+    rollout::FinalizationStatus,
+};
 use ottla_quorum::MetadataVersion;
 use std::time::Duration;
 
@@ -21,7 +24,7 @@ pub struct Finalization {
     /// The time until they are due.
     pub wait: Option<Duration>,
     /// The event reason and message for each level that was just finalized.
-    pub events: Vec<(&'static str, String)>,
+    pub events: Vec<(Reason, String)>,
 }
 
 /// Finalizes the levels that are due if `is_settled`, which means that all nodes are ready and none is about
@@ -76,10 +79,10 @@ pub async fn reconcile(
 
 /// Feature, level, the level's name and the event's reason. The metadata comes first: other features may
 /// depend on it.
-fn feature_upgrades(levels: TargetLevels) -> Vec<(&'static str, i16, String, &'static str)> {
+fn feature_upgrades(levels: TargetLevels) -> Vec<(&'static str, i16, String, Reason)> {
     let metadata = levels.is_metadata_newer.then_some(levels.metadata);
     let metadata = metadata.map(|version| {
-        (MetadataVersion::FEATURE, version.level(), version.to_string(), "MetadataVersionRaised")
+        (MetadataVersion::FEATURE, version.level(), version.to_string(), METADATA_VERSION_RAISED)
     });
     let others = levels
         .feature_upgrades()

@@ -20,6 +20,7 @@ use ottla_api::{
     cluster::Mode,
     conditions::{self, ConditionType},
     names,
+    reasons::cluster::LAST_POINT_FAILED,
 };
 use ottla_backup::{BackupError, time};
 use std::time::Duration;
@@ -28,8 +29,6 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// The reason of `BackupCurrent` after a hibernation without a final restore point.
-pub const FAILED: &str = "LastPointFailed";
 /// No attempt starts after this time, so that a broken store does not prevent hibernation.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(150);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -64,9 +63,11 @@ pub async fn delays_hibernation(
         FinalRestorePoint::Pending => true,
         FinalRestorePoint::Taken(_) => false,
         // Wait until the failure is in the status, because an operator restart would otherwise lose it.
-        FinalRestorePoint::Failed(_) => {
-            !conditions::is_false_with_reason(ConditionType::BackupCurrent, FAILED, current_conditions)
-        }
+        FinalRestorePoint::Failed(_) => !conditions::is_false_with_reason(
+            ConditionType::BackupCurrent,
+            LAST_POINT_FAILED,
+            current_conditions,
+        ),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     metadata,
 };
 use kube::{Resource, runtime::events::EventType};
-use ottla_api::{KafkaCluster, ids::Uuid};
+use ottla_api::{KafkaCluster, ids::Uuid, reasons::events::EPHEMERAL_DATA_LOST};
 use ottla_quorum::{MetadataImage, image::BrokerImage};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -47,7 +47,7 @@ pub async fn reset(
                     context,
                     &resource.object_ref(&()),
                     EventType::Warning,
-                    "EphemeralDataLost",
+                    EPHEMERAL_DATA_LOST,
                     note,
                 )
                 .await;

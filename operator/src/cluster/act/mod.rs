@@ -48,6 +48,7 @@ use dynamic_config::DynamicConfigOutcome;
 use ottla_api::{
     KafkaCluster,
     cluster::{EnforcementMode, Mode},
+    reasons::Reason,
 };
 use refusals::{Dependents, Refusals};
 use security::SecurityOutcome;
@@ -82,7 +83,7 @@ pub struct ActionOutcome {
 
 impl ActionOutcome {
     /// The reason and message if a dynamic change is not in effect on the running nodes yet.
-    pub fn not_in_effect(&self) -> Option<(&'static str, String)> {
+    pub fn not_in_effect(&self) -> Option<(Reason, String)> {
         self.dynamic_config.not_in_effect.clone().or_else(|| self.security.not_in_effect.clone())
     }
 }

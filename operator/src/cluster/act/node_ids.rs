@@ -12,7 +12,7 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Resource, ResourceExt, runtime::events::EventType};
-use ottla_api::{KafkaCluster, names};
+use ottla_api::{KafkaCluster, names, reasons::events::NODE_ID_SKIPPED};
 
 /// Validates the spec, and chooses the node IDs. The PVCs then record the choice.
 ///
@@ -37,7 +37,7 @@ pub async fn validate(
              node gets another ID, and no action is needed",
             node.id
         );
-        report::event(context, &resource.object_ref(&()), EventType::Normal, "NodeIdSkipped", note).await;
+        report::event(context, &resource.object_ref(&()), EventType::Normal, NODE_ID_SKIPPED, note).await;
 
         let pools = resource.spec.node_pools.iter_mut().filter(|pool| pool.name == node.pool);
         pools.for_each(|pool| pool.leaving.push(node.id.0));

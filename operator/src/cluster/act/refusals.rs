@@ -7,7 +7,7 @@ use crate::{
     write::WriteError,
 };
 use kube::Resource;
-use ottla_api::{ids::NodeId, names};
+use ottla_api::{ids::NodeId, names, reasons::Reason};
 use std::collections::BTreeMap;
 
 /// The refusals of one reconciliation. The default tolerates none.
@@ -21,7 +21,7 @@ pub struct Refusals {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The reason of `Degraded`.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The object, and the API server's own words.
     pub message: String,
     /// The nodes that are neither created nor changed meanwhile.
@@ -109,7 +109,7 @@ impl Refusals {
     }
 
     /// The reason and the message for the status: the first refusal, and how many others there are.
-    pub fn summary(&self) -> Option<(&'static str, String)> {
+    pub fn summary(&self) -> Option<(Reason, String)> {
         let (first, others) = self.all.split_first()?;
         let suffix = match others.len() {
             0 => String::new(),

@@ -5,7 +5,6 @@
 use super::{
     brokers,
     certificates::{retention, stored},
-    security::NOT_IN_FORCE,
 };
 use crate::{
     clock,
@@ -22,6 +21,7 @@ use ottla_api::{
     KafkaCluster,
     cluster::EnforcementMode,
     conditions::{self, ConditionType},
+    reasons::cluster::SECURITY_NOT_IN_FORCE,
 };
 
 /// Loads whatever is not in memory yet. Makes no request once the certificate is loaded.
@@ -99,7 +99,11 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
 fn requires_tls(cluster: &KafkaCluster) -> bool {
     let conditions = cluster.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     protections::previous_modes(cluster).get(protections::NODES) == Some(&EnforcementMode::Enforced)
-        && !conditions::is_false_with_reason(ConditionType::ConfigurationApplied, NOT_IN_FORCE, conditions)
+        && !conditions::is_false_with_reason(
+            ConditionType::ConfigurationApplied,
+            SECURITY_NOT_IN_FORCE,
+            conditions,
+        )
 }
 
 /// Starts the metadata observer. A running observer is never replaced, because it has the validated cluster
@@ -155,7 +159,7 @@ mod tests {
 
         let mut rejected = status("Enforced");
         rejected["conditions"] = json!([{
-            "type": "ConfigurationApplied", "status": "False", "reason": NOT_IN_FORCE, "message": "",
+            "type": "ConfigurationApplied", "status": "False", "reason": SECURITY_NOT_IN_FORCE, "message": "",
             "lastTransitionTime": "2026-03-01T12:00:00Z",
         }]);
         assert!(!requires_tls(&with_status(rejected)));

@@ -17,6 +17,7 @@ use kube::ResourceExt;
 use ottla_api::{
     cluster::{KafkaClusterStatus, ListenerType},
     names,
+    reasons::cluster::{GATEWAY_API_MISSING, ROUTE_FORBIDDEN, ROUTE_REJECTED},
     tls_route::{RouteProblem, TlsRoute},
 };
 
@@ -83,15 +84,15 @@ fn permanent_problem(error: &WriteError) -> Option<RouteProblem> {
         Some(404) => {
             let fix = "install the Gateway API 1.5 or later";
             (
-                "GatewayApiMissing",
+                GATEWAY_API_MISSING,
                 format!("the CRD tlsroutes.gateway.networking.k8s.io/v1 does not exist; {fix}"),
             )
         }
         Some(403) if error.to_string().contains("tlsroutes\" in API group") => (
-            "RouteForbidden",
+            ROUTE_FORBIDDEN,
             "the operator may not manage TLSRoutes; set the Helm value gatewayRoutes: true".to_owned(),
         ),
-        _ => ("RouteRejected", error.rejection_message()?),
+        _ => (ROUTE_REJECTED, error.rejection_message()?),
     };
     Some(RouteProblem { reason, route: None, cause, is_accepted: false })
 }

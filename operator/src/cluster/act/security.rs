@@ -1,15 +1,18 @@
 //! Summarizes which of a cluster's security settings are in effect after a reconciliation.
 
-use super::{certificates::Certificates, dynamic_config::PENDING};
+use super::certificates::Certificates;
 use crate::{
     clock,
     cluster::{plan::security_enforcement, spec::ValidatedCluster},
 };
-use ottla_api::cluster::SecurityStatus;
+use ottla_api::{
+    cluster::SecurityStatus,
+    reasons::{
+        Reason,
+        cluster::{CONFIGURATION_PENDING, SECRET_UNUSABLE, SECURITY_NOT_IN_FORCE},
+    },
+};
 use std::time::Duration;
-
-/// Condition reason: a node does not enforce the security settings in the spec.
-pub const NOT_IN_FORCE: &str = "SecurityNotInForce";
 
 /// The interval at which nodes reload their files.
 const RELOAD_SECONDS: i64 = 2;
@@ -22,7 +25,7 @@ pub struct SecurityOutcome {
     /// For the status.
     pub status: SecurityStatus,
     /// The reason and message if a setting is not in effect.
-    pub not_in_effect: Option<(&'static str, String)>,
+    pub not_in_effect: Option<(Reason, String)>,
     /// For `status.warnings`.
     pub warnings: Vec<String>,
     /// When to reconcile again, to detect changes that no watch reports.
@@ -60,15 +63,18 @@ impl SecurityOutcome {
     }
 }
 
-fn not_in_effect(status: &SecurityStatus, certificates: &Certificates) -> Option<(&'static str, String)> {
+fn not_in_effect(status: &SecurityStatus, certificates: &Certificates) -> Option<(Reason, String)> {
     if !certificates.reports.rejections.is_empty() {
-        return Some((NOT_IN_FORCE, certificates.reports.rejections.join("; ")));
+        return Some((SECURITY_NOT_IN_FORCE, certificates.reports.rejections.join("; ")));
     }
     if !certificates.secret_errors.is_empty() {
         let all = Vec::from_iter(certificates.secret_errors.iter().cloned()).join("; ");
-        return Some(("SecretUnusable", format!("{all}; nodes keep their previous certificates")));
+        return Some((SECRET_UNUSABLE, format!("{all}; nodes keep their previous certificates")));
     }
 
     let id = status.pending_nodes.first()?;
-    Some((PENDING, format!("node {id} has not loaded its latest certificates and security settings yet")))
+    Some((
+        CONFIGURATION_PENDING,
+        format!("node {id} has not loaded its latest certificates and security settings yet"),
+    ))
 }

@@ -15,6 +15,7 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
+use ottla_api::reasons::cluster::{APPLY_REFUSED, SERVICE_FIELD_IMMUTABLE};
 
 /// Returns the Services to apply now. Deletes those that must be replaced, and records in `refusals` the
 /// fields that cannot change.
@@ -61,7 +62,7 @@ fn taken_port(service: &str, port: i32, holder: &str) -> Refusal {
         "Service {service}: node port {port} is already allocated to Service {holder}. Give that one a free \
          port in spec.listeners. To swap two ports, move one of them to a free port first"
     );
-    Refusal { reason: "ApplyRefused", message, dependents: Dependents::None }
+    Refusal { reason: APPLY_REFUSED, message, dependents: Dependents::None }
 }
 
 fn kept_field(service: &str, field: &str) -> Refusal {
@@ -69,5 +70,5 @@ fn kept_field(service: &str, field: &str) -> Refusal {
         "Service {service}: Kubernetes cannot change its {field}. Revert the listener's setting, or delete \
          the Service so that it is created again, which changes its address"
     );
-    Refusal { reason: "ServiceFieldImmutable", message, dependents: Dependents::None }
+    Refusal { reason: SERVICE_FIELD_IMMUTABLE, message, dependents: Dependents::None }
 }

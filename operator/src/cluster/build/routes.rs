@@ -16,6 +16,7 @@ use crate::cluster::{
 use ottla_api::{
     cluster::{Listener, ListenerType, ParentRef},
     ids::NodeId,
+    reasons::{Reason, cluster::ROUTE_PENDING},
     tls_route::{RouteProblem, TlsRoute, TlsRouteSpec},
 };
 use ottla_client::admin::Address;
@@ -296,8 +297,8 @@ impl RouteStates {
     }
 
     /// The reason for the `ListenersReady` condition. Errors take precedence over `RoutePending`.
-    pub fn reason(&self) -> Option<&'static str> {
-        self.problems.values().map(|problem| problem.reason).min_by_key(|reason| *reason == "RoutePending")
+    pub fn reason(&self) -> Option<Reason> {
+        self.problems.values().map(|problem| problem.reason).min_by_key(|reason| *reason == ROUTE_PENDING)
     }
 }
 

@@ -6,6 +6,7 @@ use crate::{
     clock,
     fixtures::{self, SecretStore},
 };
+use ottla_api::reasons::cluster::CONNECT_WORKERS_STOPPING;
 use serde_json::json;
 
 #[tokio::test]
@@ -249,7 +250,11 @@ fn add_worker(store: &SecretStore, namespace: &str, cluster_name: &str, cluster_
 /// The reason that a new cluster with `spec.restore` reports after it has waited for this long.
 async fn restore_reason(store: &SecretStore, waited_seconds: i64) -> String {
     let since = add_seconds(clock::now(), -waited_seconds);
-    let conditions = ottla_api::conditions::Outcome::progressing(WAITING, "").conditions(&[], None, since);
+    let conditions = ottla_api::conditions::Outcome::progressing(CONNECT_WORKERS_STOPPING, "").conditions(
+        &[],
+        None,
+        since,
+    );
     store.patch_other(STATUS, &json!({"status": {"conditions": conditions}}));
 
     let cluster = fixtures::cluster(|spec| spec["restore"] = json!({"store": "missing"}));

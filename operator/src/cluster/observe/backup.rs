@@ -12,6 +12,7 @@ use ottla_api::{
     KafkaCluster, KafkaTenant,
     export::{self, CA_FIELDS, CA_LINEAGE_KEYS, ExportedVersions, RESTORE_CAS},
     names,
+    reasons::cluster::{EXPORT_OUTDATED, NOT_EXPORTED},
 };
 use ottla_client::admin::fingerprint;
 
@@ -24,14 +25,16 @@ pub async fn export_state(
     location: &str,
     context: &Context,
 ) -> Result<&'static str, kube::Error> {
-    let Some(exported) = cluster.annotations().get(names::SECRETS_EXPORTED) else { return Ok("NotExported") };
+    let Some(exported) = cluster.annotations().get(names::SECRETS_EXPORTED) else {
+        return Ok(NOT_EXPORTED.as_str());
+    };
 
     let key = ClusterKey::of(cluster);
     let mut versions = secret_versions(&key, context.writer.client()).await?;
     add_tenants(&mut versions, &key, context).await?;
 
     let is_current = fingerprint(versions.into_text(location).as_bytes()) == *exported;
-    Ok(if is_current { "Exported" } else { "ExportOutdated" })
+    Ok(if is_current { "Exported" } else { EXPORT_OUTDATED.as_str() })
 }
 
 /// How a CA Secret conflicts with the export that a cluster is restored from.

@@ -5,6 +5,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use ottla_api::names;
+use ottla_api::reasons::{
+    Reason,
+    events::{
+        ELIGIBLE_LEADER_REPLICAS_VERSION_RAISED, GROUP_VERSION_RAISED, SHARE_VERSION_RAISED,
+        STREAMS_VERSION_RAISED, TRANSACTION_VERSION_RAISED,
+    },
+};
 use ottla_api::rollout::{FinalizationStatus, Rollout};
 use ottla_quorum::{
     MetadataImage, MetadataVersion,
@@ -21,7 +28,7 @@ pub struct Feature {
     /// The feature's name in Kafka.
     pub name: &'static str,
     /// The reason of the event that reports the upgrade.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The highest level that the operator requests, even if the nodes support more.
     max_level: i16,
     /// The status field for the target level.
@@ -32,31 +39,31 @@ pub struct Feature {
 pub const FEATURES: [Feature; 5] = [
     Feature {
         name: TRANSACTION_VERSION,
-        reason: "TransactionVersionRaised",
+        reason: TRANSACTION_VERSION_RAISED,
         max_level: 2,
         field: |status| &mut status.transaction_version,
     },
     Feature {
         name: GROUP_VERSION,
-        reason: "GroupVersionRaised",
+        reason: GROUP_VERSION_RAISED,
         max_level: 1,
         field: |status| &mut status.group_version,
     },
     Feature {
         name: SHARE_VERSION,
-        reason: "ShareVersionRaised",
+        reason: SHARE_VERSION_RAISED,
         max_level: 2,
         field: |status| &mut status.share_version,
     },
     Feature {
         name: STREAMS_VERSION,
-        reason: "StreamsVersionRaised",
+        reason: STREAMS_VERSION_RAISED,
         max_level: 1,
         field: |status| &mut status.streams_version,
     },
     Feature {
         name: ELIGIBLE_LEADER_REPLICAS,
-        reason: "EligibleLeaderReplicasVersionRaised",
+        reason: ELIGIBLE_LEADER_REPLICAS_VERSION_RAISED,
         max_level: 1,
         field: |status| &mut status.eligible_leader_replicas_version,
     },

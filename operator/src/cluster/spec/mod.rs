@@ -48,6 +48,13 @@ use ottla_api::{
     names,
     network::NetworkPolicies,
     pods::{Metadata, Resources},
+    reasons::{
+        Reason,
+        cluster::{
+            CLAIM_CONFLICT, CLAIM_TERMINATING, CONNECT_WORKERS_STOPPING, INVALID_SPEC, REFERENCE_NOT_FOUND,
+            RESTORE_REFUSED,
+        },
+    },
     rollout::Rollout,
 };
 use pods::{PodDetails, Reference};
@@ -246,17 +253,17 @@ pub enum Invalid {
 
 impl Invalid {
     /// The condition's reason.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         match self {
-            Self::Spec { .. } | Self::Unparsed(_) => "InvalidSpec",
+            Self::Spec { .. } | Self::Unparsed(_) => INVALID_SPEC,
             Self::Store(problem) => problem.reason(),
             Self::RestoreOverData(_) | Self::RestoreCaMismatch(_) | Self::RestoreReplacesCa { .. } => {
-                "RestoreRefused"
+                RESTORE_REFUSED
             }
-            Self::Identity(_) => "ClaimConflict",
-            Self::ClaimTerminating(_) => "ClaimTerminating",
-            Self::OldConnectWorker(_) => "ConnectWorkersStopping",
-            Self::Missing { .. } => "ReferenceNotFound",
+            Self::Identity(_) => CLAIM_CONFLICT,
+            Self::ClaimTerminating(_) => CLAIM_TERMINATING,
+            Self::OldConnectWorker(_) => CONNECT_WORKERS_STOPPING,
+            Self::Missing { .. } => REFERENCE_NOT_FOUND,
         }
     }
 }

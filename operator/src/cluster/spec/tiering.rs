@@ -10,7 +10,13 @@ use super::{
 use crate::{cluster::observe::Observed, digest::digest, fault_injection::Bug};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
-use ottla_api::{KafkaCluster, names};
+use ottla_api::{
+    KafkaCluster, names,
+    reasons::{
+        Reason,
+        cluster::{STORE_CHANGE_REFUSED, STORE_UNUSABLE},
+    },
+};
 use serde_json::json;
 use std::{num::NonZeroU64, ops::RangeInclusive};
 
@@ -62,10 +68,10 @@ pub enum StoreProblem {
 
 impl StoreProblem {
     /// The reason of `Degraded`.
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         match self {
-            Self::Unusable { .. } => "StoreUnusable",
-            Self::ChangeRefused { .. } => "StoreChangeRefused",
+            Self::Unusable { .. } => STORE_UNUSABLE,
+            Self::ChangeRefused { .. } => STORE_CHANGE_REFUSED,
         }
     }
 }

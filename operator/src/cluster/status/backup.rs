@@ -25,10 +25,15 @@ use ottla_api::{
     cluster::{ClusterBackupStatus, Mode, RestoreStatus},
     conditions::{self, ConditionType},
     names,
+    reasons::{
+        Reason,
+        cluster::{BACKUP_PENDING, DOWNLOAD_FAILED, DRILL_NOT_SCHEDULED, LAST_POINT_FAILED, RESTORE_PENDING},
+        events::{CLUSTER_RESTORED, RECORDS_LOST},
+    },
 };
 
 /// A condition, with its reason and message if it is false.
-type ConditionResult = (ConditionType, Option<(&'static str, String)>);
+type ConditionResult = (ConditionType, Option<(Reason, String)>);
 
 /// Fills in `status`, and returns the conditions that are known now. The others keep their last value.
 pub async fn report(
@@ -75,7 +80,7 @@ pub async fn report(
             );
         } else if backup.newest_point.is_none() && !is_rolled_out(inputs, &applied.store) {
             // The brokers' reports may be about the previous store.
-            let pending = Some(("BackupPending", "not all brokers run with this store yet".to_owned()));
+            let pending = Some((BACKUP_PENDING, "not all brokers run with this store yet".to_owned()));
             context.clusters.update_stats(&cluster.key(), |stats| {
                 stats.backup.iter_mut().for_each(|health| {
                     health.window = None;
@@ -99,7 +104,7 @@ pub async fn report(
 
         let drill_result = match schedule_result {
             Ok(()) => drill::result(inputs, backup, context).await,
-            Err(error) => error.rejection_message().map(|message| Err((drill::NOT_SCHEDULED, message))),
+            Err(error) => error.rejection_message().map(|message| Err((DRILL_NOT_SCHEDULED, message))),
         };
         results.extend(drill_result.map(|result| (ConditionType::DrillSucceeded, result.err())));
     }
@@ -155,7 +160,7 @@ fn report_final_restore_point(
                 "failed to take a last restore point before hibernation: {cause:.700}. The newest records \
                  may be only on the volumes. Before you delete those, resume the cluster and hibernate again"
             );
-            Some((ConditionType::BackupCurrent, Some((act::last_point::FAILED, message))))
+            Some((ConditionType::BackupCurrent, Some((LAST_POINT_FAILED, message))))
         }
     }
 }
@@ -185,27 +190,24 @@ fn restored_condition(
     let problem = match restore.point {
         None if inputs.cluster.backup.restore.is_some() => Some(match outcome::held(inputs) {
             Some(held) => (held.reason, held.message),
-            None => ("RestorePending", "the brokers have not restored the backup yet".to_owned()),
+            None => (RESTORE_PENDING, "the brokers have not restored the backup yet".to_owned()),
         }),
-        _ => health?.download_problem.clone().map(|problem| ("DownloadFailed", problem)),
+        _ => health?.download_problem.clone().map(|problem| (DOWNLOAD_FAILED, problem)),
     };
     Some((ConditionType::Restored, problem))
 }
 
 /// The type, the reason and the note of each event for this change of `status.restore`.
-fn restore_events(
-    old: Option<&RestoreStatus>,
-    new: &RestoreStatus,
-) -> Vec<(EventType, &'static str, String)> {
+fn restore_events(old: Option<&RestoreStatus>, new: &RestoreStatus) -> Vec<(EventType, Reason, String)> {
     let mut events = Vec::new();
     if let Some(point) = new.point.as_ref().filter(|_| old.is_some_and(|old| old.point.is_none())) {
         let note = format!("restored the cluster as of {point}");
-        events.push((EventType::Normal, "ClusterRestored", note));
+        events.push((EventType::Normal, CLUSTER_RESTORED, note));
     }
 
     if new.lost_offsets > old.and_then(|old| old.lost_offsets) {
         let note = format!("restored without the records of damaged objects: {}", new.lost.join(", "));
-        events.push((EventType::Warning, "RecordsLost", note));
+        events.push((EventType::Warning, RECORDS_LOST, note));
     }
     events
 }

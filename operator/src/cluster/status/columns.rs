@@ -1,10 +1,11 @@
 //! The summaries that `kubectl get` prints. A printer column can show only one field.
 
-use crate::cluster::{act::security::NOT_IN_FORCE, spec::protections};
+use crate::cluster::spec::protections;
 use ottla_api::{
     KafkaClusterStatus,
     cluster::{EnforcementMode, SecurityStatus},
     conditions::{self, ConditionType},
+    reasons::cluster::SECURITY_NOT_IN_FORCE,
 };
 
 /// Derives `readyNodes` and `securityState` from the rest of the status.
@@ -14,7 +15,7 @@ pub fn fill(status: &mut KafkaClusterStatus) {
 
     let is_rejected = conditions::is_false_with_reason(
         ConditionType::ConfigurationApplied,
-        NOT_IN_FORCE,
+        SECURITY_NOT_IN_FORCE,
         &status.conditions,
     );
     let has_open_listener = status.old_listeners.iter().any(|old| !old.tls || old.authentication.is_none());

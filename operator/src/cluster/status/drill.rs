@@ -14,14 +14,14 @@ use jiff::Timestamp;
 use ottla_api::{
     cluster::ClusterBackupStatus,
     conditions::{self, ConditionType},
+    reasons::{
+        Reason,
+        cluster::{DRILL_FAILED, DRILL_NOT_SCHEDULED, DRILL_NOT_STARTED, DRILL_PENDING},
+    },
 };
 
-/// The reason if Kubernetes rejects the CronJob.
-pub const NOT_SCHEDULED: &str = "DrillNotScheduled";
-const NOT_STARTED: &str = "DrillNotStarted";
-
 /// The error has the condition's reason and message.
-pub type DrillCondition = Result<(), (&'static str, String)>;
+pub type DrillCondition = Result<(), (Reason, String)>;
 
 /// Updates `backup`. `None` keeps the condition as it is.
 pub async fn result(
@@ -54,16 +54,16 @@ fn evaluate_drills(
     }
 
     if let Some(cause) = drills.start_failure {
-        return Some(Err((NOT_STARTED, cause)));
+        return Some(Err((DRILL_NOT_STARTED, cause)));
     }
-    if old_reason == Some(NOT_STARTED) && !has_new_result {
+    if old_reason == Some(DRILL_NOT_STARTED.as_str()) && !has_new_result {
         return None;
     }
 
     match last {
-        Some(last) => Some(last.failure.map_or(Ok(()), |cause| Err(("DrillFailed", cause)))),
-        None => (old_reason? == NOT_SCHEDULED || recorded.is_none())
-            .then(|| Err(("DrillPending", "no drill has run with the current settings".to_owned()))),
+        Some(last) => Some(last.failure.map_or(Ok(()), |cause| Err((DRILL_FAILED, cause)))),
+        None => (old_reason? == DRILL_NOT_SCHEDULED || recorded.is_none())
+            .then(|| Err((DRILL_PENDING, "no drill has run with the current settings".to_owned()))),
     }
 }
 
@@ -88,7 +88,7 @@ mod tests {
 
         observations.map(|drills| {
             if let Some(condition) = evaluate_drills(drills, reason, &mut backup, now) {
-                reason = Some(condition.err().map_or("AsExpected", |problem| problem.0));
+                reason = Some(condition.err().map_or("AsExpected", |problem| problem.0.as_str()));
             }
             reason.unwrap()
         })
@@ -100,7 +100,7 @@ mod tests {
             ObservedDrills { start_failure: Some("exceeded quota".to_owned()), ..finished_drill(10, None) };
         assert_eq!(
             reasons([finished_drill(10, None), rejected, finished_drill(10, None), finished_drill(20, None)]),
-            ["AsExpected", NOT_STARTED, NOT_STARTED, "AsExpected"]
+            ["AsExpected", "DrillNotStarted", "DrillNotStarted", "AsExpected"]
         );
     }
 

@@ -2,7 +2,7 @@
 
 use super::StatusInputs;
 use crate::cluster::{observe::pod, plan::ephemeral};
-use ottla_api::{conditions::Outcome, names};
+use ottla_api::{conditions::Outcome, names, reasons::cluster::QUORUM_LOST};
 
 /// The cluster ID for the status. With ephemeral controllers, it is assigned only when the first pod starts.
 pub fn cluster_id(inputs: &StatusInputs<'_>) -> Option<String> {
@@ -27,7 +27,7 @@ pub fn quorum_lost(inputs: &StatusInputs<'_>) -> Option<Outcome> {
         "too many controllers have lost their ephemeral volumes, so the quorum cannot recover. {advice}"
     );
     (is_lost && has_survivor && pods.iter().any(pod::is_gated))
-        .then(|| Outcome::degraded("QuorumLost", message, false))
+        .then(|| Outcome::degraded(QUORUM_LOST, message, false))
 }
 
 /// A hint for a quorum loss that cannot be distinguished from an election: one that happens after a new pod

@@ -14,6 +14,7 @@ use ottla_api::{
     conditions::{Outcome, State},
     ids::NodeId,
     names,
+    reasons::Reason,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +42,7 @@ pub struct StatusInputs<'a> {
 #[derive(Clone, Debug)]
 pub struct Rejection {
     /// The reason of `Degraded`.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The field and the problem.
     pub message: String,
     /// The generation that is reconciled instead.

@@ -7,6 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::{
     conditions::{self, ConditionType, Outcome, State},
     names,
+    reasons::{
+        Reason,
+        cluster::{BROKER_FENCED, CONTROLLERS_UNREACHABLE, PARTITIONS_OFFLINE},
+    },
 };
 use ottla_quorum::MetadataImage;
 use tokio::time::Instant;
@@ -45,13 +49,13 @@ pub fn check(inputs: &StatusInputs<'_>, context: &Context) -> Option<HealthProbl
     })
 }
 
-const REASONS: [&str; 3] = ["ControllersUnreachable", "BrokerFenced", "PartitionsOffline"];
+const REASONS: [Reason; 3] = [CONTROLLERS_UNREACHABLE, BROKER_FENCED, PARTITIONS_OFFLINE];
 
 /// The health problem that these conditions report.
 fn reported_problem(conditions: &[Condition]) -> Option<Outcome> {
     // `Degraded` may list other outages too.
     let ready = conditions::find(ConditionType::Ready, conditions)?;
-    let reason = REASONS.into_iter().find(|reason| *reason == ready.reason)?;
+    let reason = REASONS.into_iter().find(|reason| ready.reason == *reason)?;
     Some(Outcome::degraded(reason, ready.message.clone(), true))
 }
 
@@ -71,7 +75,7 @@ fn unreachable(cluster: &ValidatedCluster) -> Outcome {
         pods.join(", "),
         names::CONTROLLER_PORT
     );
-    Outcome::degraded("ControllersUnreachable", message, true)
+    Outcome::degraded(CONTROLLERS_UNREACHABLE, message, true)
 }
 
 fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outcome> {
@@ -92,7 +96,7 @@ fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outco
         topic.name,
         metadata::electable_replicas(partition),
     );
-    Some(Outcome::degraded("PartitionsOffline", message, true))
+    Some(Outcome::degraded(PARTITIONS_OFFLINE, message, true))
 }
 
 fn fenced(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outcome> {
@@ -104,7 +108,7 @@ fn fenced(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outcome> 
          its Kubernetes node and its network path to the controllers",
         names::pod(&node.name)
     );
-    Some(Outcome::degraded("BrokerFenced", message, true))
+    Some(Outcome::degraded(BROKER_FENCED, message, true))
 }
 
 #[cfg(test)]
@@ -114,6 +118,7 @@ mod tests {
         cluster::observe::Observed,
         fixtures::{cluster, validated},
     };
+    use ottla_api::reasons::cluster::POD_FAILING;
     use ottla_wire::{
         Uuid,
         records::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord},
@@ -138,8 +143,9 @@ mod tests {
     #[test]
     fn reports_problems_that_pod_readiness_does_not_show() {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
-        let reason =
-            |image: Option<&MetadataImage>| worst_problem(&cluster, image).map(|outcome| outcome.reason);
+        let reason = |image: Option<&MetadataImage>| {
+            worst_problem(&cluster, image).map(|outcome| outcome.reason.as_str())
+        };
 
         assert_eq!(reason(Some(&image(0, false))), None);
         assert_eq!(reason(None), Some("ControllersUnreachable"));
@@ -162,6 +168,6 @@ mod tests {
             let problem = worst_problem(&cluster, image.as_ref()).unwrap();
             assert_eq!(reported_problem(&conditions(&problem)), Some(problem));
         }
-        assert_eq!(reported_problem(&conditions(&Outcome::degraded("PodFailing", "x", true))), None);
+        assert_eq!(reported_problem(&conditions(&Outcome::degraded(POD_FAILING, "x", true))), None);
     }
 }

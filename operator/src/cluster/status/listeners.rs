@@ -8,6 +8,13 @@ use ottla_api::{
     cluster::{Listener, ListenerStatus, OldListenerStatus},
     ids::NodeId,
     names,
+    reasons::{
+        Reason,
+        cluster::{
+            ADDRESS_PENDING, BROKER_UNREACHED, CERTIFICATE_ENDING, CERTIFICATE_PENDING,
+            LISTENER_AWAITS_RESTART, LISTENER_AWAITS_SECURITY,
+        },
+    },
 };
 
 /// `status.listeners`.
@@ -50,14 +57,14 @@ pub fn old(inputs: &StatusInputs<'_>) -> Vec<OldListenerStatus> {
 }
 
 /// The reason and message if clients cannot reach every broker on every listener.
-pub fn problem(status: &KafkaClusterStatus, inputs: &StatusInputs<'_>) -> Option<(&'static str, String)> {
+pub fn problem(status: &KafkaClusterStatus, inputs: &StatusInputs<'_>) -> Option<(Reason, String)> {
     let pending = status.listeners.iter().filter(|listener| !listener.pending.is_empty());
     let pending: Vec<_> = pending
         .map(|listener| format!("listener {}: {}", listener.name, listener.pending.join(", ")))
         .collect();
     if !pending.is_empty() {
         return Some((
-            inputs.actions.addresses.routes.reason().unwrap_or("AddressPending"),
+            inputs.actions.addresses.routes.reason().unwrap_or(ADDRESS_PENDING),
             pending.join("; "),
         ));
     }
@@ -67,7 +74,7 @@ pub fn problem(status: &KafkaClusterStatus, inputs: &StatusInputs<'_>) -> Option
     };
     let failures: Vec<_> = inputs.actions.address_updates.unreachable.iter().map(failures).collect();
     if !failures.is_empty() {
-        return Some(("BrokerUnreached", failures.join("; ")));
+        return Some((BROKER_UNREACHED, failures.join("; ")));
     }
 
     if let Some(id) = inputs.actions.address_updates.expiring.first() {
@@ -75,31 +82,31 @@ pub fn problem(status: &KafkaClusterStatus, inputs: &StatusInputs<'_>) -> Option
             "node {id} presents a certificate that expires within two weeks, and has not loaded the \
              renewed one from its Secret; check the node's log for the error"
         );
-        return Some(("CertificateEnding", message));
+        return Some((CERTIFICATE_ENDING, message));
     }
 
     let missing_certificates = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
     let missing_certificates: Vec<_> =
         inputs.actions.address_updates.awaiting_certificate.iter().map(missing_certificates).collect();
     if !missing_certificates.is_empty() {
-        return Some(("CertificatePending", missing_certificates.join("; ")));
+        return Some((CERTIFICATE_PENDING, missing_certificates.join("; ")));
     }
 
     incomplete_change(inputs)
 }
 
-fn incomplete_change(inputs: &StatusInputs<'_>) -> Option<(&'static str, String)> {
+fn incomplete_change(inputs: &StatusInputs<'_>) -> Option<(Reason, String)> {
     let changes = &inputs.cluster.listener_changes;
     if let Some(name) = changes.held.first() {
         let message = format!(
             "listener {name} is exposed as before until all nodes enforce its TLS and authentication"
         );
-        return Some(("ListenerAwaitsSecurity", message));
+        return Some((LISTENER_AWAITS_SECURITY, message));
     }
 
     inputs.cluster.listeners.iter().find_map(|listener| {
         let ids: Vec<_> = changes.brokers_without(listener).iter().map(|id| id.0).collect();
         let message = format!("listener {}: brokers {ids:?} get it with their restart", listener.name);
-        (!ids.is_empty()).then_some(("ListenerAwaitsRestart", message))
+        (!ids.is_empty()).then_some((LISTENER_AWAITS_RESTART, message))
     })
 }

@@ -34,6 +34,10 @@ use kube::{Resource, runtime::events::EventType};
 use ottla_api::{
     KafkaClusterStatus,
     conditions::{ConditionType, Outcome, State},
+    reasons::{
+        cluster::{GATEWAY_API_MISSING, ROUTE_FORBIDDEN},
+        events::{ADDRESS_CHANGED, ADMIN_AUTHORITY_REPLACED, CONFIGURATION_CHANGED, PROTECTION_CHANGED},
+    },
 };
 use std::time::Duration;
 
@@ -138,14 +142,14 @@ async fn publish_events(inputs: &StatusInputs<'_>, context: &Context) {
     let object = inputs.resource.object_ref(&());
     let actions = inputs.actions;
     let ca_replaced =
-        actions.ca_notices.iter().map(|message| (EventType::Warning, "AdminAuthorityReplaced", message));
+        actions.ca_notices.iter().map(|message| (EventType::Warning, ADMIN_AUTHORITY_REPLACED, message));
     let addresses =
-        actions.address_updates.changes.iter().map(|message| (EventType::Normal, "AddressChanged", message));
+        actions.address_updates.changes.iter().map(|message| (EventType::Normal, ADDRESS_CHANGED, message));
     let config_changes = actions
         .dynamic_config
         .changes
         .iter()
-        .map(|message| (EventType::Normal, "ConfigurationChanged", message));
+        .map(|message| (EventType::Normal, CONFIGURATION_CHANGED, message));
 
     // A protection is a security setting that is rolled out in audit mode before it is enforced.
     let previous_modes = protections::previous_modes(inputs.resource);
@@ -163,7 +167,7 @@ async fn publish_events(inputs: &StatusInputs<'_>, context: &Context) {
             )
         })
         .collect();
-    let mode_changes = mode_changes.iter().map(|message| (EventType::Normal, "ProtectionChanged", message));
+    let mode_changes = mode_changes.iter().map(|message| (EventType::Normal, PROTECTION_CHANGED, message));
 
     for (type_, reason, text) in ca_replaced.chain(addresses).chain(config_changes).chain(mode_changes) {
         report::event(context, &object, type_, reason, text.clone()).await;
@@ -200,7 +204,7 @@ fn requeue_delay(inputs: &StatusInputs<'_>, outcome: &Outcome, resync: Duration)
         // The voters could not be queried, so a quorum change may still be pending.
         _ if actions.voters.is_none() && inputs.cluster.nodes.len() > 1 => reporting::IN_PROGRESS_REQUEUE,
         // No watch reports a new permission or CRD.
-        _ if matches!(actions.addresses.routes.reason(), Some("RouteForbidden" | "GatewayApiMissing")) => {
+        _ if matches!(actions.addresses.routes.reason(), Some(ROUTE_FORBIDDEN | GATEWAY_API_MISSING)) => {
             reporting::IN_PROGRESS_REQUEUE
         }
         State::Ready if actions.dynamic_config.is_polled => CONFIG_POLL_INTERVAL,

@@ -12,10 +12,11 @@ use kube::ResourceExt;
 use ottla_api::{
     conditions::{Outcome, State},
     names,
+    reasons::cluster::{
+        CLAIM_PENDING, MACHINE_AWAY, POD_FAILING, POD_HELD_UP, POD_MISSING, POD_REFUSED, POD_STARTING,
+        POD_TERMINATING, POD_UNSCHEDULABLE, VOLUME_LOST,
+    },
 };
-
-/// The condition reason for a pod that cannot be scheduled.
-pub const UNSCHEDULABLE: &str = "PodUnschedulable";
 
 /// Reports the first unbound PVC that will not become bound without intervention.
 pub fn volume_not_bound(inputs: &StatusInputs<'_>) -> Option<Outcome> {
@@ -63,7 +64,7 @@ fn pvc_problem(
         let phase = claim.and_then(|c| c.status.as_ref()?.phase.as_deref());
         if phase == Some("Lost") {
             return Some(Outcome::degraded(
-                "VolumeLost",
+                VOLUME_LOST,
                 format!(
                     "PVC {name}: its PersistentVolume no longer exists; restore the volume, or rebuild the \
                      node (see docs/operations/volumes.md)"
@@ -80,7 +81,7 @@ fn pvc_problem(
 /// Whether the node's pod is down for another reason than a normal stop or start.
 pub fn is_stuck(node: &Node, observed: &Observed) -> bool {
     pod_problem(node, observed)
-        .is_some_and(|problem| !matches!(problem.reason, "PodMissing" | "PodTerminating" | "PodStarting"))
+        .is_some_and(|problem| !matches!(problem.reason, POD_MISSING | POD_TERMINATING | POD_STARTING))
 }
 
 fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
@@ -88,9 +89,9 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
     let Some(pod) = observed.pods.iter().find(|p| p.name_any() == name) else {
         return Some(match observed.pod_failures.get(&name) {
             Some(cause) => {
-                Outcome::degraded("PodRefused", format!("pod {name} cannot be created: {cause}"), false)
+                Outcome::degraded(POD_REFUSED, format!("pod {name} cannot be created: {cause}"), false)
             }
-            None => Outcome::progressing("PodMissing", format!("pod {name} has not been created yet")),
+            None => Outcome::progressing(POD_MISSING, format!("pod {name} has not been created yet")),
         });
     };
     if pod::is_ready(pod) {
@@ -106,19 +107,19 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
              sure that it is powered off, because two brokers on one volume corrupt it. Then release the \
              pod with: kubectl delete node {kube_node}"
         );
-        return Some(Outcome::degraded("MachineAway", message, false));
+        return Some(Outcome::degraded(MACHINE_AWAY, message, false));
     }
 
     if pod.metadata.deletion_timestamp.is_some() {
-        return Some(Outcome::progressing("PodTerminating", format!("pod {name} is stopping")));
+        return Some(Outcome::progressing(POD_TERMINATING, format!("pod {name} is stopping")));
     }
     if pod::is_gated(pod) {
         let message = format!("pod {name} has ephemeral storage and is waiting for the controller quorum");
-        return Some(Outcome::progressing("PodStarting", message));
+        return Some(Outcome::progressing(POD_STARTING, message));
     }
     if let Some(gate) = pod::pending_readiness_gate(pod) {
         let message = format!("pod {name} is running and waiting for its readiness gate {gate}");
-        return Some(Outcome::progressing("PodStarting", message));
+        return Some(Outcome::progressing(POD_STARTING, message));
     }
 
     Some(
@@ -126,7 +127,7 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
             .or_else(|| scheduling_problem(pod, node, &observed.pvcs))
             .or_else(|| pending_volume_problem(pod, node, &observed.pvcs))
             .or_else(|| stuck_in_creation(&name, observed))
-            .unwrap_or_else(|| Outcome::progressing("PodStarting", format!("pod {name} is not ready yet"))),
+            .unwrap_or_else(|| Outcome::progressing(POD_STARTING, format!("pod {name} is not ready yet"))),
     )
 }
 
@@ -140,7 +141,7 @@ fn container_failure(pod: &Pod) -> Option<Outcome> {
     let name = pod.name_any();
     let claims = mentioned_pvcs(&cause, pod);
     let message = format!("pod {name}, container {}: {reason}: {cause}{claims}", container.name);
-    Some(Outcome::degraded("PodFailing", message, false))
+    Some(Outcome::degraded(POD_FAILING, message, false))
 }
 
 /// Names the PVCs behind the directories that the broker's error `text` mentions.
@@ -182,19 +183,19 @@ fn scheduling_problem(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) 
     // The scheduler's message does not name the PVC.
     let claim = pending_pvc(node, claims).filter(|_| cause.contains("PersistentVolumeClaim"));
     let claim = claim.map(|claim| format!(": {claim}")).unwrap_or_default();
-    Some(Outcome::progressing(UNSCHEDULABLE, format!("pod {}: {cause}{claim}", pod.name_any())))
+    Some(Outcome::progressing(POD_UNSCHEDULABLE, format!("pod {}: {cause}{claim}", pod.name_any())))
 }
 
 /// Reports a scheduled pod that waits for its volume.
 fn pending_volume_problem(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
     let claim = pending_pvc(node, claims)?;
-    Some(Outcome::progressing("ClaimPending", format!("pod {}: {claim}", pod.name_any())))
+    Some(Outcome::progressing(CLAIM_PENDING, format!("pod {}: {claim}", pod.name_any())))
 }
 
 /// Reports a pod that the kubelet cannot start.
 fn stuck_in_creation(pod: &str, observed: &Observed) -> Option<Outcome> {
     let cause = observed.pod_failures.get(pod)?;
-    Some(Outcome::progressing("PodHeldUp", format!("pod {pod}: {cause}")))
+    Some(Outcome::progressing(POD_HELD_UP, format!("pod {pod}: {cause}")))
 }
 
 /// A message about the node's first pending PVC.

@@ -6,7 +6,7 @@ use crate::{
     triggers::ClusterKey,
 };
 use kube::{Resource, ResourceExt, runtime::events::EventType};
-use ottla_api::{KafkaCluster, KafkaClusterStatus};
+use ottla_api::{KafkaCluster, KafkaClusterStatus, reasons::events::OPERATOR_CONFLICT};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -34,7 +34,7 @@ pub async fn fill(cluster: &KafkaCluster, status: &mut KafkaClusterStatus, conte
     if let Some(other) = other {
         let warning = warning(own, &other);
         status.warnings.push(warning.clone());
-        report::event(context, &cluster.object_ref(&()), EventType::Warning, "OperatorConflict", warning)
+        report::event(context, &cluster.object_ref(&()), EventType::Warning, OPERATOR_CONFLICT, warning)
             .await;
     }
 }

@@ -4,7 +4,10 @@
 use super::StatusInputs;
 use crate::{clock, cluster::plan::size_defaults};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use ottla_api::conditions::{self, ConditionType};
+use ottla_api::{
+    conditions::{self, ConditionType},
+    reasons::cluster::SINGLE_REPLICA,
+};
 use ottla_quorum::MetadataImage;
 
 /// The maximum number of topics listed in the message.
@@ -25,7 +28,7 @@ pub fn condition(inputs: &StatusInputs<'_>, image: &MetadataImage) -> Option<Con
     }
 
     let is_replicated = problem.is_none();
-    let cause = problem.map(|message| ("SingleReplica", message));
+    let cause = problem.map(|message| (SINGLE_REPLICA, message));
     Some(conditions::build(
         type_,
         is_replicated,

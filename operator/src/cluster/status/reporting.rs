@@ -4,7 +4,7 @@ use super::{columns, operators};
 use crate::{
     clock,
     cluster::{
-        act::{self, dynamic_config},
+        act,
         observe::{Observed, pod},
         spec::Invalid,
     },
@@ -25,14 +25,19 @@ use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
     conditions::{self, ConditionType, Outcome},
     names,
-    reasons::RESTORE_ROLES,
+    reasons::{
+        RESTORE_ROLES, Reason,
+        cluster::{
+            BACKUP_PENDING, BROKER_UNREACHED, CONFIGURATION_PENDING, CONFIGURATION_UNCHECKED, FORBIDDEN,
+            RESTORE_PENDING,
+        },
+    },
 };
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The requeue delay while a change is in progress.
 pub const IN_PROGRESS_REQUEUE: Duration = Duration::from_secs(10);
-const UNCHECKED: &str = "ConfigurationUnchecked";
 
 /// An error that fails a reconciliation, which is then retried.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +89,7 @@ pub enum Interruption {
 
 impl Interruption {
     /// Reason and message, if the spec itself is the problem, so that the last valid one can be reconciled.
-    pub fn rejection(&self) -> Option<(&'static str, String)> {
+    pub fn rejection(&self) -> Option<(Reason, String)> {
         match self {
             Self::Invalid(
                 invalid @ (Invalid::Spec { .. }
@@ -93,7 +98,7 @@ impl Interruption {
                 | Invalid::Store(_)
                 | Invalid::RestoreOverData(_)),
             ) => Some((invalid.reason(), invalid.to_string())),
-            Self::Unchecked(error) => Some((UNCHECKED, unchecked_message(error))),
+            Self::Unchecked(error) => Some((CONFIGURATION_UNCHECKED, unchecked_message(error))),
             _ => None,
         }
     }
@@ -202,7 +207,8 @@ async fn report_unchecked_config(
     error: KafkaError,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
-    let outcome = Outcome::degraded(UNCHECKED, unchecked_message(&error), all_nodes_ready(observed));
+    let outcome =
+        Outcome::degraded(CONFIGURATION_UNCHECKED, unchecked_message(&error), all_nodes_ready(observed));
     report_and_block_evictions(cluster, observed, &outcome, context).await?;
     Err(error.into())
 }
@@ -215,7 +221,7 @@ async fn report_forbidden(
 ) -> Result<Action, ReconcileError> {
     let message = format!("the operator lacks an RBAC permission: {message}; {RESTORE_ROLES}");
     let was_serving = cluster.status.as_ref().is_some_and(|s| conditions::is_ready(&s.conditions));
-    let outcome = Outcome::degraded("Forbidden", message, was_serving);
+    let outcome = Outcome::degraded(FORBIDDEN, message, was_serving);
 
     write(cluster, cluster.status.clone().unwrap_or_default(), &outcome, Vec::new(), context).await?;
     Ok(Action::requeue(IN_PROGRESS_REQUEUE))
@@ -267,7 +273,7 @@ pub fn with_observed_readiness(cluster: &KafkaCluster, observed: &Observed) -> K
 pub async fn report_condition(
     cluster: &KafkaCluster,
     type_: ConditionType,
-    problem: Option<(&'static str, String)>,
+    problem: Option<(Reason, String)>,
     context: &Context,
 ) -> Condition {
     let key = ClusterKey::of(cluster);
@@ -285,13 +291,13 @@ pub async fn report_condition(
     // A newly started operator keeps reporting a problem that is already in the status.
     let was_reported = |reason| conditions::is_false_with_reason(type_, reason, previous);
     let (problem, severity) = match problem {
-        Some((dynamic_config::UNREACHABLE, message))
-            if !is_persistent(dynamic_config::UNREACHABLE) && !was_reported(dynamic_config::UNREACHABLE) =>
+        Some((BROKER_UNREACHED, message))
+            if !is_persistent(BROKER_UNREACHED) && !was_reported(BROKER_UNREACHED) =>
         {
             (transient_problem(type_, message), None)
         }
         // Pending states are normal while a cluster starts, so they get no event.
-        Some((reason @ (dynamic_config::PENDING | "BackupPending" | "RestorePending"), message)) => {
+        Some((reason @ (CONFIGURATION_PENDING | BACKUP_PENDING | RESTORE_PENDING), message)) => {
             (Some((reason, message)), None)
         }
         Some((reason, message)) => {
@@ -302,7 +308,7 @@ pub async fn report_condition(
     };
 
     if let Some(((reason, message), severity)) = problem.as_ref().zip(severity) {
-        report::event(context, &cluster.object_ref(&()), severity, reason, message.clone()).await;
+        report::event(context, &cluster.object_ref(&()), severity, *reason, message.clone()).await;
     }
 
     let generation = cluster.metadata.generation;
@@ -311,8 +317,8 @@ pub async fn report_condition(
 
 /// The problem to report while brokers are briefly unreachable: their config is shown as pending, and the
 /// listener condition shows no problem.
-fn transient_problem(type_: ConditionType, message: String) -> Option<(&'static str, String)> {
-    (type_ == ConditionType::ConfigurationApplied).then_some((dynamic_config::PENDING, message))
+fn transient_problem(type_: ConditionType, message: String) -> Option<(Reason, String)> {
+    (type_ == ConditionType::ConfigurationApplied).then_some((CONFIGURATION_PENDING, message))
 }
 
 /// Writes the status if it has changed. `extra_conditions` override the conditions of `outcome`, and all

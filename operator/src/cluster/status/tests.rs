@@ -107,7 +107,7 @@ fn names_the_unready_kubernetes_node_of_a_pod() {
 
     observed.kube_nodes = Some(crate::kube_nodes::KubeNodes::not_ready(&["m1"]));
     let outcome = outcome(&observed);
-    assert_eq!((outcome.reason, outcome.state), ("MachineAway", State::Degraded));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("MachineAway", State::Degraded));
     assert!(outcome.message.contains("Kubernetes node m1 is not ready"), "{}", outcome.message);
 }
 
@@ -130,7 +130,7 @@ fn an_overridden_host_is_the_bootstrap_address_too() {
 #[test]
 fn a_nodeport_listener_has_no_bootstrap_address_without_a_pod() {
     let (status, outcome) = status_for(|_| {}, "Pending", None, true);
-    assert_eq!((outcome.reason, outcome.state), ("PodMissing", State::Progressing));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("PodMissing", State::Progressing));
     assert_eq!(status.listeners[1].bootstrap_servers, None);
 }
 
@@ -138,7 +138,7 @@ fn a_nodeport_listener_has_no_bootstrap_address_without_a_pod() {
 fn reports_a_missing_storage_class() {
     let change = |s: &mut Value| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast");
     let (_, outcome) = status_for(change, "Pending", None, true);
-    assert_eq!((outcome.reason, outcome.state), ("StorageClassNotFound", State::Degraded));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("StorageClassNotFound", State::Degraded));
     assert!(
         outcome.message.starts_with("spec.nodePools[main].storage.volumes[0].class:"),
         "{}",
@@ -169,7 +169,7 @@ fn reports_the_termination_message_of_a_crashing_broker() {
     }]});
 
     let (_, outcome) = status_for(|_| {}, "Bound", Some(status), true);
-    assert_eq!((outcome.reason, outcome.state), ("PodFailing", State::Degraded));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("PodFailing", State::Degraded));
     assert_eq!(
         outcome.message,
         "pod demo-main-0-0, container broker: CrashLoopBackOff: error: num.partitions: 0 is below 1"
@@ -200,7 +200,7 @@ fn names_the_pvc_of_a_log_directory_that_the_broker_rejects() {
     observed.pods[0].spec = observed.stateful_sets[0].spec.as_ref().unwrap().template.spec.clone();
 
     let (_, outcome) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
-    assert_eq!((outcome.reason, outcome.state), ("PodFailing", State::Degraded));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("PodFailing", State::Degraded));
     let expected = format!("Failed: {error}; /var/lib/ottla/0 is on PVC data-0-demo-main-0");
     assert!(outcome.message.ends_with(&expected), "{}", outcome.message);
 }
@@ -212,7 +212,7 @@ fn a_foreign_pvc_degrades_the_cluster_but_leaves_it_ready() {
     observed.foreign_pvcs = vec!["data-0-other-main-0".to_owned()];
 
     let (_, outcome) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
-    assert_eq!((outcome.reason, outcome.state), ("ClaimConflict", State::ReadyDegraded));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("ClaimConflict", State::ReadyDegraded));
     assert!(outcome.message.contains("PVC data-0-other-main-0"), "{}", outcome.message);
 }
 
@@ -220,13 +220,13 @@ fn a_foreign_pvc_degrades_the_cluster_but_leaves_it_ready() {
 fn a_paused_cluster_is_neither_ready_nor_degraded() {
     let paused = |s: &mut Value| s["mode"] = json!("paused");
     let (_, outcome) = status_for(paused, "Bound", Some(ready()), true);
-    assert_eq!((outcome.reason, outcome.state), ("Pausing", State::Progressing));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("Pausing", State::Progressing));
 
     let cluster = validated(&cluster(paused), &Observed::default()).unwrap();
     let mut stopped = observed(&cluster, "Bound", None, true);
     stopped.stateful_sets[0].spec.as_mut().unwrap().replicas = Some(0);
     let (_, outcome) = status_and_outcome(&cluster, &stopped, &action_outcome(&cluster, &stopped));
-    assert_eq!((outcome.reason, outcome.state), ("Paused", State::Stopped));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("Paused", State::Stopped));
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn reports_pod_failures_that_appear_only_in_events() {
     };
 
     let rejected = outcome_for(None);
-    assert_eq!((rejected.reason, rejected.state), ("PodRefused", State::Degraded));
+    assert_eq!((rejected.reason.as_str(), rejected.state), ("PodRefused", State::Degraded));
     assert!(rejected.message.ends_with("exceeded quota"), "{}", rejected.message);
 
     assert_eq!(outcome_for(Some(json!({}))).reason, "PodHeldUp");
@@ -265,7 +265,7 @@ fn a_refused_pod_is_reported_before_one_that_is_only_missing() {
     observed.pod_failures.insert("demo-main-2-0".to_owned(), "exceeded quota".to_owned());
 
     let (_, outcome) = status_and_outcome(&cluster, &observed, &action_outcome(&cluster, &observed));
-    assert_eq!((outcome.reason, outcome.state), ("PodRefused", State::Degraded));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("PodRefused", State::Degraded));
     assert!(outcome.message.ends_with("exceeded quota; 2 other pods are not ready"), "{}", outcome.message);
 }
 
@@ -290,7 +290,7 @@ fn reports_a_lost_quorum_with_its_cause() {
     };
 
     let lost = outcome_for(Some(&failing), &[0, 1, 2], None);
-    assert_eq!((lost.reason, lost.state), ("QuorumLost", State::Degraded));
+    assert_eq!((lost.reason.as_str(), lost.state), ("QuorumLost", State::Degraded));
     let expected = "0 of 3 controllers are ready, but 2 are needed to elect leaders and change topics: pod \
         demo-main-0-0: no room";
     assert_eq!(lost.message, expected);
@@ -308,7 +308,7 @@ fn reports_a_lost_quorum_with_its_cause() {
 #[test]
 fn a_pod_with_an_old_template_serves_until_it_restarts() {
     let (_, outcome) = status_for(|_| {}, "Bound", Some(ready()), false);
-    assert_eq!((outcome.reason, outcome.state), ("Restarting", State::ReadyProgressing));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("Restarting", State::ReadyProgressing));
 }
 
 /// The status and outcome of a ready single-node cluster, after `change` to the reconciliation's results.
@@ -345,7 +345,7 @@ fn a_blocked_scale_down_names_the_field_and_keeps_the_broker() {
         actions.scale_down.blocked.insert(NodeId(3));
     });
 
-    assert_eq!((outcome.reason, outcome.state), ("ScaleDownBlocked", State::ReadyDegraded));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("ScaleDownBlocked", State::ReadyDegraded));
     assert!(
         outcome.message.starts_with("spec.nodePools[main].replicas: node 3 cannot be removed"),
         "{}",
@@ -359,14 +359,14 @@ fn a_blocked_scale_down_names_the_field_and_keeps_the_broker() {
 #[test]
 fn scale_down_and_voter_changes_are_reported_as_progressing() {
     let (_, outcome) = status_after(|actions| add_leaving_node(actions, "leaves"));
-    assert_eq!((outcome.reason, outcome.state), ("ScalingDown", State::ReadyProgressing));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("ScalingDown", State::ReadyProgressing));
 
     let (status, outcome) = status_after(|actions| {
         actions.quorum =
             Some(quorum::QuorumPlan::Blocked("controller 1 has not caught up with the metadata yet".into()));
         actions.voters = Some(vec![2, 0]);
     });
-    assert_eq!((outcome.reason, outcome.state), ("QuorumChanging", State::ReadyProgressing));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("QuorumChanging", State::ReadyProgressing));
     assert!(outcome.message.contains("controller 1"));
     assert_eq!(status.voters, [0, 2]);
 }
@@ -375,7 +375,7 @@ fn scale_down_and_voter_changes_are_reported_as_progressing() {
 fn names_a_pending_pvc() {
     let scheduled = json!({"conditions": [{"type": "PodScheduled", "status": "True"}]});
     let (_, outcome) = status_for(|_| {}, "Pending", Some(scheduled.clone()), true);
-    assert_eq!((outcome.reason, outcome.state), ("ClaimPending", State::Progressing));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("ClaimPending", State::Progressing));
     assert!(outcome.message.starts_with("pod demo-main-0-0: PVC data-0-demo-main-0 is not bound"));
     assert_eq!(status_for(|_| {}, "Bound", Some(scheduled), true).1.reason, "PodStarting");
 
@@ -403,7 +403,7 @@ fn reports_a_node_whose_restart_is_blocked() {
         actions.restart.rollout = Some(RolloutStatus { state: RolloutState::Held, node: Some(0), reason });
     });
 
-    assert_eq!((outcome.reason, outcome.state), ("RolloutHeld", State::Ready));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("RolloutHeld", State::Ready));
     assert_eq!(outcome.message, format!("all nodes are ready; node 0 {blocker}"));
 }
 
@@ -411,7 +411,7 @@ fn reports_a_node_whose_restart_is_blocked() {
 fn rebalancing_is_reported_with_lower_priority_than_scale_down() {
     let add_new_brokers = |actions: &mut ActionOutcome| actions.moves.status.filling = vec![3, 4];
     let (status, outcome) = status_after(add_new_brokers);
-    assert_eq!((outcome.reason, outcome.state), ("Rebalancing", State::ReadyProgressing));
+    assert_eq!((outcome.reason.as_str(), outcome.state), ("Rebalancing", State::ReadyProgressing));
     assert_eq!(outcome.message, "rebalancing partitions onto new brokers (3, 4)");
     assert_eq!(status.reassignment.filling, [3, 4]);
 
@@ -494,7 +494,7 @@ fn a_pending_listener_address_does_not_block_readiness() {
     actions.address_updates.unreachable.insert(NodeId(0), "no route".to_owned());
     let (reason, message) = problem(&status, &actions).unwrap();
     assert_eq!(
-        (reason, &*message),
+        (reason.as_str(), &*message),
         ("BrokerUnreached", "failed to update the advertised listeners of node 0: no route; will retry")
     );
 }

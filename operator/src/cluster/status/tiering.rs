@@ -13,6 +13,7 @@ use kube::{Resource, runtime::events::EventType};
 use ottla_api::{
     cluster::TieredStorageStatus,
     conditions::{self, ConditionType},
+    reasons::cluster::PREFIX_NOT_OWNED,
 };
 use ottla_quorum::MetadataImage;
 
@@ -39,10 +40,10 @@ pub async fn conditions(inputs: &StatusInputs<'_>, context: &Context) -> Vec<Con
         .await,
     ];
 
-    let fenced = health.fenced.map(|message| ("PrefixNotOwned", message));
+    let fenced = health.fenced.map(|message| (PREFIX_NOT_OWNED, message));
     if let Some((reason, message)) = &fenced {
-        report::event(context, &inputs.resource.object_ref(&()), EventType::Warning, reason, message.clone())
-            .await;
+        let object = inputs.resource.object_ref(&());
+        report::event(context, &object, EventType::Warning, *reason, message.clone()).await;
     }
 
     if health.is_owner_known {

@@ -4,7 +4,10 @@
 use super::{StatusInputs, reporting};
 use crate::context::Context;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use ottla_api::conditions::{self, ConditionType};
+use ottla_api::{
+    conditions::{self, ConditionType},
+    reasons::cluster::TRANSACTION_HANGS,
+};
 use ottla_client::admin::LateTransaction;
 use std::collections::BTreeSet;
 
@@ -17,7 +20,7 @@ pub async fn condition(inputs: &StatusInputs<'_>, context: &Context) -> Option<C
         conditions::find(type_, inputs.conditions())?;
     }
 
-    let problem = message(&hanging).map(|message| ("TransactionHangs", message));
+    let problem = message(&hanging).map(|message| (TRANSACTION_HANGS, message));
     Some(reporting::report_condition(inputs.resource, type_, problem, context).await)
 }
 

@@ -15,6 +15,7 @@ use kube::{Api, ResourceExt, api::ListParams};
 use ottla_api::{
     GuardedCluster, KafkaCluster, KafkaClusterStatus,
     conditions::{self, ConditionType},
+    reasons::cluster::NOT_LOOKED_AFTER,
 };
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -95,7 +96,7 @@ fn unmanaged_status(cluster: &KafkaCluster, operator: &str, now: Timestamp) -> O
     let ready = Condition {
         type_: ConditionType::Ready.as_str().to_owned(),
         status: "Unknown".to_owned(),
-        reason: "NotLookedAfter".to_owned(),
+        reason: NOT_LOOKED_AFTER.to_string(),
         message,
         observed_generation: cluster.metadata.generation,
         last_transition_time: Time(now),

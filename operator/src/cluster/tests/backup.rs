@@ -205,7 +205,7 @@ fn a_restore_accepts_only_its_own_formatted_pvcs() {
         let mut pvcs = build::prerequisites(cluster, &Observed::default()).pvcs;
         pvcs[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
         backup::check(&resource, &AppliedBackup::default(), &Observed { pvcs, ..Observed::default() })
-            .map_err(|error| error.reason())
+            .map_err(|error| error.reason().as_str())
     };
 
     assert_eq!(check(&resolved(|spec| spec["restore"] = json!({"store": "old"}), |_| {}).unwrap()), Ok(()));

@@ -7,11 +7,14 @@ use crate::{
     triggers::ClusterKey,
 };
 use kube::ResourceExt;
-use ottla_api::{KafkaCluster, ids::NodeId};
+use ottla_api::{
+    KafkaCluster,
+    conditions::ConditionType,
+    ids::NodeId,
+    reasons::cluster::{DIRECTORY_FAILED, VOLUME_FULL},
+};
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeMap;
-
-const FAILED: &str = "DirectoryFailed";
 
 /// The problems with the log directories of ready brokers.
 pub(super) fn find_problems(
@@ -57,7 +60,7 @@ fn find_failed_directories(volumes: &[ExistingVolume<'_>], image: &MetadataImage
              {pod}",
             claims.join(", ")
         );
-        Some(VolumeNotice::warning(FAILED, message))
+        Some(VolumeNotice::warning(DIRECTORY_FAILED, message))
     };
     mounted.into_iter().filter_map(to_problem).collect()
 }
@@ -65,11 +68,12 @@ fn find_failed_directories(volumes: &[ExistingVolume<'_>], image: &MetadataImage
 /// Repeats the last reported failure while the metadata is unavailable.
 fn previous_failures(cluster: &KafkaCluster) -> Vec<VolumeNotice> {
     let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
-    let mut failed =
-        conditions.filter(|condition| condition.type_ == "VolumesReady" && condition.reason == FAILED);
+    let mut failed = conditions.filter(|condition| {
+        condition.type_ == ConditionType::VolumesReady.as_str() && condition.reason == DIRECTORY_FAILED
+    });
     failed
         .next()
-        .map(|condition| VolumeNotice::not_ready(FAILED, condition.message.clone()))
+        .map(|condition| VolumeNotice::not_ready(DIRECTORY_FAILED, condition.message.clone()))
         .into_iter()
         .collect()
 }
@@ -80,7 +84,7 @@ fn full_volume_problem(volume: &ExistingVolume<'_>) -> VolumeNotice {
          delete topics",
         volume.pvc_name()
     );
-    VolumeNotice::warning("VolumeFull", message)
+    VolumeNotice::warning(VOLUME_FULL, message)
 }
 
 #[cfg(test)]

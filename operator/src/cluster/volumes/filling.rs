@@ -20,6 +20,7 @@ use ottla_api::{
     cluster::{AutoGrow, NodePool, NodeStatus, Role},
     ids::NodeId,
     names,
+    reasons::events::{VOLUME_AT_MAXIMUM, VOLUME_GROWN},
 };
 use serde_json::json;
 use std::{collections::HashMap, sync::Arc, time::Duration};
@@ -210,7 +211,7 @@ async fn expand(
                  partitions to other brokers; produce requests are rejected once it is full",
                 grow.at, grow.max
             );
-            report::event(context, &object, EventType::Warning, "VolumeAtMaximum", note).await;
+            report::event(context, &object, EventType::Warning, VOLUME_AT_MAXIMUM, note).await;
         }
         Some(AutoGrowAction::Grow(size)) => {
             let from = requested_size(&claim).map(|q| q.0.clone()).unwrap_or_default();
@@ -225,7 +226,7 @@ async fn expand(
                         size.0, grow.at
                     );
                     tracing::info!(cluster = cluster.name_any(), "{note}");
-                    report::event(context, &object, EventType::Normal, "VolumeGrown", note).await;
+                    report::event(context, &object, EventType::Normal, VOLUME_GROWN, note).await;
                 }
                 Err(error) => {
                     tracing::warn!(

@@ -31,6 +31,7 @@ use ottla_api::{
     conditions::{self, ConditionType},
     ids::NodeId,
     names,
+    reasons::Reason,
 };
 use std::time::Duration;
 
@@ -61,8 +62,8 @@ pub struct ExistingVolume<'a> {
 /// A problem or progress message for the `VolumesReady` condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeNotice {
-    /// The condition's reason, in CamelCase.
-    pub reason: &'static str,
+    /// The condition's reason.
+    pub reason: Reason,
     /// Names the PVC and, if there is one, the fix.
     pub message: String,
     /// Determines the condition's status, and whether an event is emitted.
@@ -82,17 +83,17 @@ pub enum NoticeSeverity {
 
 impl VolumeNotice {
     /// A problem that needs intervention and is also reported as an event.
-    pub fn warning(reason: &'static str, message: String) -> Self {
+    pub fn warning(reason: Reason, message: String) -> Self {
         Self { reason, message, severity: NoticeSeverity::Warning }
     }
 
     /// A state in which the volumes are not ready yet.
-    pub fn not_ready(reason: &'static str, message: String) -> Self {
+    pub fn not_ready(reason: Reason, message: String) -> Self {
         Self { reason, message, severity: NoticeSeverity::NotReady }
     }
 
     /// Progress that does not affect readiness.
-    pub fn info(reason: &'static str, message: String) -> Self {
+    pub fn info(reason: Reason, message: String) -> Self {
         Self { reason, message, severity: NoticeSeverity::Info }
     }
 }

@@ -17,7 +17,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry,
 };
 use kube::{Resource, ResourceExt, runtime::events::EventType};
-use ottla_api::{KafkaCluster, names};
+use ottla_api::{KafkaCluster, names, reasons::events::VOLUME_REMOVED};
 use serde_json::json;
 
 /// Deletes the useless PVCs. `cluster` must have the spec in effect, which would otherwise create them again.
@@ -40,7 +40,7 @@ pub async fn delete(
                 "deleted PVC {}, which was never bound and does not match the spec",
                 claim.name_any()
             );
-            report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeRemoved", note).await;
+            report::event(context, &cluster.object_ref(&()), EventType::Normal, VOLUME_REMOVED, note).await;
         }
     }
     Ok(())

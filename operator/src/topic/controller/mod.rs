@@ -32,7 +32,7 @@ use kube::{
         watcher::Event,
     },
 };
-use ottla_api::{GuardedCluster, KafkaTopic};
+use ottla_api::{GuardedCluster, KafkaTopic, reasons::events::TOPICS_NOT_LOOKED_AFTER};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{
@@ -231,7 +231,7 @@ impl Controller {
         let publish_events = async move {
             for cluster in clusters {
                 let object = cluster.object_ref(&());
-                report::event(&context, &object, EventType::Warning, "TopicsNotLookedAfter", note.clone())
+                report::event(&context, &object, EventType::Warning, TOPICS_NOT_LOOKED_AFTER, note.clone())
                     .await;
             }
         };

@@ -6,7 +6,13 @@ use crate::{
     kafka::KafkaError,
 };
 use kube::{Resource, ResourceExt, runtime::events::EventType};
-use ottla_api::KafkaCluster;
+use ottla_api::{
+    KafkaCluster,
+    reasons::{
+        cluster::TOPIC_DELETION_HELD,
+        events::{TOPIC_DELETED, TOPIC_NOT_DELETED, TOPICS_RETAINED},
+    },
+};
 use std::collections::BTreeSet;
 
 /// The released name of this module in `RUST_LOG` filters.
@@ -23,7 +29,7 @@ pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, 
         topics.len()
     );
     tracing::info!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
-    report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicsRetained", note).await;
+    report::event(context, &cluster.object_ref(&()), EventType::Normal, TOPICS_RETAINED, note).await;
 }
 
 pub async fn report_confirmation_required(
@@ -59,7 +65,7 @@ pub async fn report_confirmation_required(
     );
 
     tracing::warn!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
-    report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicDeletionHeld", note).await;
+    report::event(context, &cluster.object_ref(&()), EventType::Warning, TOPIC_DELETION_HELD, note).await;
 }
 
 /// Lists the topics, truncated so that the kubectl command still fits in the event.
@@ -93,7 +99,7 @@ pub async fn report_deleted(cluster: &KafkaCluster, topics: &[&str], context: &C
     };
 
     tracing::info!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
-    report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicDeleted", note).await;
+    report::event(context, &cluster.object_ref(&()), EventType::Normal, TOPIC_DELETED, note).await;
 }
 
 pub async fn report_deletion_rejected(
@@ -110,5 +116,5 @@ pub async fn report_deletion_rejected(
         cluster = cluster.name_any(), topic, %error,
         "failed to delete a topic after its KafkaTopic was deleted; the topic and its records still exist"
     );
-    report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicNotDeleted", note).await;
+    report::event(context, &cluster.object_ref(&()), EventType::Warning, TOPIC_NOT_DELETED, note).await;
 }

@@ -14,7 +14,10 @@ use super::{
 };
 use crate::tenant::grants::Grants;
 use jiff::Timestamp;
-use ottla_api::conditions::{Outcome, State};
+use ottla_api::{
+    conditions::{Outcome, State},
+    reasons::topic::CREATING,
+};
 use ottla_quorum::{MetadataImage, image::TopicImage};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -211,11 +214,8 @@ impl<'a> TopicSnapshot<'a, '_> {
         let (steps, outcome) = self.evaluate(due.name, due.topic);
         // The topic was just created, and is not in the controller's metadata yet.
         let is_creating = !steps.is_empty() && self.image.topics.by_name(due.name).is_none();
-        let outcome = if is_creating {
-            Outcome::progressing(plan::CREATING, "the topic is being created")
-        } else {
-            outcome
-        };
+        let outcome =
+            if is_creating { Outcome::progressing(CREATING, "the topic is being created") } else { outcome };
 
         (steps.is_empty() || has_response).then(|| self.update_with_outcome(due, outcome, at)).flatten()
     }

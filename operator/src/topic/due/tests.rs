@@ -2,7 +2,11 @@ use super::*;
 use crate::{
     cluster::plan::reassignment::world::FakeCluster,
     fixtures::{secured_cluster, tenant, topic},
-    topic::{plan::group_by_topic, status::digest::StatusDigest, tenancy::UNKNOWN_READER},
+    topic::{plan::group_by_topic, status::digest::StatusDigest},
+};
+use ottla_api::reasons::{
+    cluster::READY,
+    topic::{CONFLICT, INVALID_CONFIG},
 };
 use ottla_quorum::image::ConfigResource;
 use serde_json::json;
@@ -44,7 +48,9 @@ fn with_current_status(topic: &Topic, snapshot: &TopicSnapshot<'_, '_>) -> Topic
 
 /// The reason in the topic's status update, if it needs one.
 fn reason(snapshot: &TopicSnapshot<'_, '_>, due: &DueTopic<'_>, has_response: bool) -> Option<&'static str> {
-    snapshot.status_update(due, has_response, Timestamp::UNIX_EPOCH).map(|update| update.outcome.reason)
+    snapshot
+        .status_update(due, has_response, Timestamp::UNIX_EPOCH)
+        .map(|update| update.outcome.reason.as_str())
 }
 
 #[test]
@@ -108,7 +114,7 @@ fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
         panic!("{steps:?}")
     };
 
-    let rejection = Outcome::degraded("InvalidConfig", "no", false);
+    let rejection = Outcome::degraded(INVALID_CONFIG, "no", false);
     assert!(attempts.record_rejection("a", alter, rejection.clone(), NOW), "the first rejection is new");
     assert!(!attempts.record_rejection("a", alter, rejection, NOW));
     let (due, _) = snapshot_of(&by_topic, &cluster, &attempts).due(9, |_| false);
@@ -172,7 +178,7 @@ fn a_conflict_is_reported_only_once() {
     assert_eq!(names(&before.due(9, |_| false).0), ["a", "b"]);
 
     let topics = [with_current_status(&owner, &before), with_current_status(&other, &before)];
-    assert!(topics[0].status_digest.has_reason("Ready") && topics[1].status_digest.has_reason("Conflict"));
+    assert!(topics[0].status_digest.has_reason(READY) && topics[1].status_digest.has_reason(CONFLICT));
     assert_eq!(topics[1].status_digest.observed_topic(), ObservedTopic::Unknown, "it does not own the topic");
 
     let by_topic = group_by_topic(topics.iter());
@@ -198,7 +204,7 @@ fn a_reader_that_names_no_tenant_is_reported_and_the_topic_is_still_applied() {
     let attempts = RecentAttempts::default();
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &cluster.image);
 
-    for (reader, expected) in [("red", "Ready"), ("rde", UNKNOWN_READER)] {
+    for (reader, expected) in [("red", "Ready"), ("rde", "UnknownReader")] {
         let resource = topic("a", 0, &json!({"readers": [reader]}));
         let by_topic = group_by_topic([&resource].into_iter());
         let snapshot = TopicSnapshot { grants: Some(&grants), ..snapshot_of(&by_topic, &cluster, &attempts) };

@@ -9,11 +9,17 @@ use crate::{
     context::ReplicationFactors,
     kafka::{ConfigChange, configs},
     metadata::{REMOTE_STORAGE, is_tiered},
-    tenant::grants::LIMIT_EXCEEDED,
 };
 use ottla_api::{
     conditions::{Outcome, State},
     ids::Uuid,
+    reasons::{
+        Reason,
+        topic::{
+            CONFLICT, INVALID_CONFIG, INVALID_REPLICATION_FACTOR, LIMIT_EXCEEDED, PARTITIONS_CANNOT_GO_DOWN,
+            REPLICAS_CHANGING, TOPIC_EXISTS,
+        },
+    },
     topic::TopicRestoreSpec,
 };
 use ottla_quorum::{
@@ -26,13 +32,6 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     sync::Arc,
 };
-
-/// Condition reason of a resource that does not own its topic.
-pub const CONFLICT: &str = "Conflict";
-/// Condition reason of a resource that cannot restore its topic, because the name is taken.
-pub const TOPIC_EXISTS: &str = "TopicExists";
-/// Condition reason until the metadata shows a new topic.
-pub const CREATING: &str = "Creating";
 
 /// Resources grouped by Kafka topic name.
 pub type ResourcesByTopic<'a> = BTreeMap<&'a str, TopicResources<'a>>;
@@ -139,7 +138,7 @@ pub struct TopicPlan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpecRejection {
     /// The condition's reason.
-    pub reason: &'static str,
+    pub reason: Reason,
     /// The condition's message, which names the field.
     pub message: String,
 }
@@ -195,7 +194,7 @@ pub fn plan(topic: &Topic, existing: Option<&ExistingTopic>) -> TopicPlan {
     let config = match &topic.config {
         Ok(config) => config,
         Err(error) => {
-            return rejected_plan("InvalidConfig", format!("spec.config[{}]: {}", error.key, error.reason));
+            return rejected_plan(INVALID_CONFIG, format!("spec.config[{}]: {}", error.key, error.reason));
         }
     };
 
@@ -224,7 +223,7 @@ pub fn plan(topic: &Topic, existing: Option<&ExistingTopic>) -> TopicPlan {
                 "spec.partitions: {count} is less than the topic's current {current}, and Kafka cannot \
                  remove partitions; set it to at least {current}"
             );
-            plan.rejected = Some(SpecRejection { reason: "PartitionsCannotGoDown", message });
+            plan.rejected = Some(SpecRejection { reason: PARTITIONS_CANNOT_GO_DOWN, message });
         }
         _ => {}
     }
@@ -250,7 +249,7 @@ fn tiering_omitted() -> SpecRejection {
          applied. Set it to true to keep the remote records. To delete them, set it to false and set \
          remote.log.delete.on.disable to true"
     );
-    SpecRejection { reason: "InvalidConfig", message }
+    SpecRejection { reason: INVALID_CONFIG, message }
 }
 
 /// The replication factors that the resources specify. The cluster reconciler applies them
@@ -287,19 +286,19 @@ pub fn replication_mismatch(topic: &Topic, image: &MetadataImage) -> Option<Outc
                 "spec.replicas: replication factor {desired} exceeds the number of brokers ({brokers}); \
                  lower it, or add brokers"
             );
-            Some(Outcome::degraded("InvalidReplicationFactor", message, true))
+            Some(Outcome::degraded(INVALID_REPLICATION_FACTOR, message, true))
         }
         _ => {
             let total = partitions.len();
             let message = format!(
                 "spec.replicas: {differing} of {total} partitions do not have {desired} replicas yet"
             );
-            Some(Outcome { reason: "ReplicasChanging", message, state: State::ReadyProgressing })
+            Some(Outcome { reason: REPLICAS_CHANGING, message, state: State::ReadyProgressing })
         }
     }
 }
 
-fn rejected_plan(reason: &'static str, message: String) -> TopicPlan {
+fn rejected_plan(reason: Reason, message: String) -> TopicPlan {
     TopicPlan { steps: Vec::new(), rejected: Some(SpecRejection { reason, message }) }
 }
 

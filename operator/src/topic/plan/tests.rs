@@ -88,7 +88,7 @@ fn reports_a_replication_factor_change_in_progress() {
     };
 
     let changing = mismatch(&world, 2).unwrap();
-    assert_eq!((changing.reason, changing.state), ("ReplicasChanging", State::ReadyProgressing));
+    assert_eq!((changing.reason.as_str(), changing.state), ("ReplicasChanging", State::ReadyProgressing));
     assert_eq!(changing.message, "spec.replicas: 1 of 2 partitions do not have 2 replicas yet");
     assert_eq!(mismatch(&world, 4).unwrap().reason, "InvalidReplicationFactor");
 

@@ -33,6 +33,10 @@ use ottla_api::{
     KafkaCluster,
     conditions::{self, Outcome},
     names::unqualify,
+    reasons::{
+        events::TOPICS_NOT_LOOKED_AFTER,
+        topic::{APPLY_REFUSED, CLUSTER_UNREACHABLE},
+    },
 };
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -274,7 +278,7 @@ async fn report_too_large(cluster: &KafkaCluster, context: &Context) {
         cannot read its metadata or reconcile its KafkaTopics and KafkaUsers. Raise \
         resources.limits.memory in the operator's chart";
     let object = cluster.object_ref(&());
-    report::event(context, &object, EventType::Warning, "TopicsNotLookedAfter", note.to_owned()).await;
+    report::event(context, &object, EventType::Warning, TOPICS_NOT_LOOKED_AFTER, note.to_owned()).await;
 }
 
 fn is_ready(cluster: &KafkaCluster) -> bool {
@@ -419,7 +423,7 @@ pub async fn report_failure(
 ) -> Result<(), TopicReconcileError> {
     let outcome = match error {
         TopicReconcileError::Write(error) => {
-            error.user_message(failing_for).map(|message| Outcome::degraded("ApplyRefused", message, false))
+            error.user_message(failing_for).map(|message| Outcome::degraded(APPLY_REFUSED, message, false))
         }
         TopicReconcileError::Kafka(_) | TopicReconcileError::MetadataUnavailable => {
             unreachable_outcome(input, error, failing_for)
@@ -448,7 +452,7 @@ fn unreachable_outcome(
              retries; if this persists, check the cluster's conditions and that the operator can reach \
              ports 9090 and 9091"
         );
-        Outcome::degraded("ClusterUnreachable", message, false)
+        Outcome::degraded(CLUSTER_UNREACHABLE, message, false)
     };
 
     if is_ready {

@@ -9,7 +9,7 @@ use ottla_api::{
     KafkaTopicStatus,
     conditions::{self, ConditionType},
     ids::Uuid,
-    reasons::Reason,
+    reasons::{self, Reason},
 };
 use std::{
     collections::HashMap,
@@ -98,9 +98,9 @@ impl StatusDigest {
     }
 
     /// The reason of the `Ready` condition, if it is a documented one other than `Ready`.
-    pub fn reason(&self) -> Option<&'static str> {
-        static BY_HASH: LazyLock<HashMap<u64, &str>> = LazyLock::new(|| {
-            Reason::all("KafkaTopic").iter().map(|reason| (hash(reason.name), reason.name)).collect()
+    pub fn reason(&self) -> Option<Reason> {
+        static BY_HASH: LazyLock<HashMap<u64, Reason>> = LazyLock::new(|| {
+            reasons::of_kind("KafkaTopic").map(|reason| (hash(reason.as_str()), reason)).collect()
         });
         BY_HASH.get(&self.reason).copied()
     }
@@ -111,8 +111,8 @@ impl StatusDigest {
     }
 
     /// Whether the `Ready` condition has this reason.
-    pub fn has_reason(&self, reason: &str) -> bool {
-        self.digest.is_some() && self.reason == hash(reason)
+    pub fn has_reason(&self, reason: Reason) -> bool {
+        self.digest.is_some() && self.reason == hash(reason.as_str())
     }
 
     /// The topic ID and partition count that the status reports.
@@ -157,7 +157,13 @@ fn hash(text: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_api::conditions::Outcome;
+    use ottla_api::{
+        conditions::Outcome,
+        reasons::{
+            cluster::READY,
+            topic::{CONFLICT, PARTITIONS_CANNOT_GO_DOWN},
+        },
+    };
 
     fn status(outcome: &Outcome, before: &StatusDigest, second: i64) -> KafkaTopicStatus {
         let now = Timestamp::from_second(second).unwrap();
@@ -181,13 +187,13 @@ mod tests {
             "timestamps are ignored"
         );
         assert!(digest.is_ready_at(Some(1)) && !digest.is_ready_at(Some(2)));
-        assert!(digest.has_reason("Ready") && !digest.has_reason("Conflict"));
+        assert!(digest.has_reason(READY) && !digest.has_reason(CONFLICT));
     }
 
     #[test]
     fn a_rejected_spec_leaves_ready_at_the_previous_generation() {
         let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
-        let rejected = Outcome::degraded("PartitionsCannotGoDown", "x", true);
+        let rejected = Outcome::degraded(PARTITIONS_CANNOT_GO_DOWN, "x", true);
         let conditions = rejected.conditions(&digest.conditions(), Some(2), Timestamp::UNIX_EPOCH);
         assert_eq!(conditions::applied_generation(&conditions), Some(1));
     }
@@ -197,7 +203,7 @@ mod tests {
         let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
         let others = [
             status(&Outcome::ready("y"), &digest, 10),
-            status(&Outcome::degraded("Ready", "x", false), &digest, 10),
+            status(&Outcome::degraded(READY, "x", false), &digest, 10),
             KafkaTopicStatus { partitions: Some(3), ..status(&Outcome::ready("x"), &digest, 10) },
             KafkaTopicStatus::default(),
         ];
@@ -206,7 +212,7 @@ mod tests {
             assert!(!digest.is_same(&StatusDigest::of(&other)), "{other:?}");
         }
         assert!(!StatusDigest::default().is_same(&StatusDigest::of(&KafkaTopicStatus::default())));
-        assert!(!StatusDigest::default().has_reason(""), "there is no status");
+        assert!(!StatusDigest::default().has_reason(READY), "there is no status");
     }
 
     #[test]

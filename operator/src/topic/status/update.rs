@@ -5,10 +5,9 @@ use crate::topic::{
     origin::Origin,
     outdated,
     resource::{Overrides, Topic},
-    restored_retention::RETENTION_WITHHELD,
 };
 use jiff::Timestamp;
-use ottla_api::{KafkaTopicStatus, conditions::Outcome, ids::Uuid};
+use ottla_api::{KafkaTopicStatus, conditions::Outcome, ids::Uuid, reasons::topic::RETENTION_WITHHELD};
 
 /// The observed state of a resource's topic in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

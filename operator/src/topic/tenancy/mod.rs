@@ -13,22 +13,20 @@ use crate::{
     context::tenants::Readers,
     tenant::{
         grant_times,
-        grants::{self, Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
+        grants::{self, Grants},
     },
 };
 use kube::ResourceExt;
 use ottla_api::{
     KafkaCluster, KafkaTenant,
     conditions::Outcome,
+    reasons::topic::{AUTHORIZATION_NOT_ENFORCED, LIMIT_EXCEEDED, NOT_PERMITTED, UNKNOWN_READER},
     tenant::{TenantUsage, TopicConfigPolicy},
 };
 use ottla_backup::restore::TenantGrant;
 use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc};
-
-/// Condition reason of a topic whose `spec.readers` names no tenant.
-pub const UNKNOWN_READER: &str = "UnknownReader";
 
 /// Limits one topic's config size. All tenants' topics are batched together, and the controller rejects an
 /// oversized request entirely.
@@ -89,8 +87,10 @@ pub fn admit_resources<'a>(
     for (tenant, admission) in tenant_topics {
         let topic = admission.owner;
         let prefix = &tenant.spec.prefix;
-        let suspension =
-            grants.suspension.clone().map(|message| SpecRejection { reason: NOT_ENFORCED, message });
+        let suspension = grants
+            .suspension
+            .clone()
+            .map(|message| SpecRejection { reason: AUTHORIZATION_NOT_ENFORCED, message });
         let check_policy = || {
             let message = forbidden_restore(topic, tenant).or_else(|| forbidden_config(topic, tenant))?;
             Some(SpecRejection { reason: NOT_PERMITTED, message })

@@ -33,7 +33,7 @@ fn reasons(spec: &Value, topics: &[Arc<Topic>], existing: &[(&str, i32)]) -> Vec
     let admissions = admit_resources(topics, Some(&grants), Some(&image(existing)), 1);
     admissions
         .values()
-        .map(|admission| admission.rejection.as_ref().map_or("", |rejection| rejection.reason))
+        .map(|admission| admission.rejection.as_ref().map_or("", |rejection| rejection.reason.as_str()))
         .collect()
 }
 
@@ -42,10 +42,10 @@ fn the_older_of_two_topics_gets_the_last_partitions() {
     let sized = |name, age, partitions| topic("red", name, age, &json!({"partitions": partitions}));
     let topics = [sized("red.a", 1, 3), sized("red.b", 2, 3), sized("red.c", 0, 1)];
     let limits = json!({"limits": {"partitions": 6}});
-    assert_eq!(reasons(&limits, &topics, &[("red.by-client", 2), ("other", 9)]), [LIMIT_EXCEEDED, "", ""]);
+    assert_eq!(reasons(&limits, &topics, &[("red.by-client", 2), ("other", 9)]), ["LimitExceeded", "", ""]);
     assert_eq!(
         reasons(&json!({"limits": {"topics": 1}}), &topics, &[]),
-        [LIMIT_EXCEEDED, "", LIMIT_EXCEEDED]
+        ["LimitExceeded", "", "LimitExceeded"]
     );
 }
 
@@ -56,7 +56,7 @@ fn a_lowered_limit_blocks_only_growth() {
         topic("red", "red.b", 0, &json!({"partitions": 4})),
     ];
     let limits = json!({"limits": {"topics": 0, "partitions": 0}});
-    assert_eq!(reasons(&limits, &topics, &[("red.a", 3), ("red.b", 3)]), ["", LIMIT_EXCEEDED]);
+    assert_eq!(reasons(&limits, &topics, &[("red.a", 3), ("red.b", 3)]), ["", "LimitExceeded"]);
 }
 
 #[test]
@@ -65,9 +65,9 @@ fn only_allowed_properties_within_their_maximum_are_applied() {
     let reason = |config| reasons(&policy, &[topic("red", "red.a", 0, &json!({"config": config}))], &[])[0];
     assert_eq!(reason(json!({"cleanup.policy": "compact", "retention.ms": " 1000"})), "");
     for value in [json!(1001), json!(-1), json!("-01"), json!("long")] {
-        assert_eq!(reason(json!({"retention.ms": value})), NOT_PERMITTED, "{value}");
+        assert_eq!(reason(json!({"retention.ms": value})), "NotPermitted", "{value}");
     }
-    assert_eq!(reason(json!({"min.insync.replicas": 1})), NOT_PERMITTED);
+    assert_eq!(reason(json!({"min.insync.replicas": 1})), "NotPermitted");
 }
 
 #[test]
@@ -78,10 +78,10 @@ fn properties_that_can_harm_other_tenants_must_be_listed() {
     let allow_list = json!({"topicConfig": {"allowed": ["preallocate", "cleanup.policy"]}});
 
     assert_eq!(reason(&no_policy, json!({"preallocate": false, "segment.bytes": 1 << 20})), "");
-    assert_eq!(reason(&no_policy, json!({"preallocate": " TRUE"})), NOT_PERMITTED);
-    assert_eq!(reason(&no_policy, json!({"internal.segment.bytes": 100})), NOT_PERMITTED);
+    assert_eq!(reason(&no_policy, json!({"preallocate": " TRUE"})), "NotPermitted");
+    assert_eq!(reason(&no_policy, json!({"internal.segment.bytes": 100})), "NotPermitted");
     assert_eq!(reason(&allow_list, json!({"preallocate": true})), "");
-    assert_eq!(reason(&allow_list, json!({"cleanup.policy": "delete,".repeat(3_000)})), NOT_PERMITTED);
+    assert_eq!(reason(&allow_list, json!({"cleanup.policy": "delete,".repeat(3_000)})), "NotPermitted");
 }
 
 #[test]

@@ -5,7 +5,12 @@ use super::secret::{PASSWORD, USER_OF, is_managed_secret, text};
 use crate::{cluster::observe::ignore_invalid_name, ids};
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
-use ottla_api::{KafkaUser, conditions::Outcome, names};
+use ottla_api::{
+    KafkaUser,
+    conditions::Outcome,
+    names,
+    reasons::user::{INVALID_PASSWORD, NAME_TAKEN, PASSWORD_EXISTS, SECRET_NOT_FOUND},
+};
 
 /// Length of a generated password, in characters.
 const LENGTH: usize = 32;
@@ -54,7 +59,7 @@ pub fn check_secret_ownership(user: &KafkaUser, secrets: &Secrets) -> Result<(),
         "Secret {name} already exists and does not belong to this KafkaUser: rename or delete the Secret, \
          or give the KafkaUser another name"
     );
-    Err(Outcome::degraded("NameTaken", message, false))
+    Err(Outcome::degraded(NAME_TAKEN, message, false))
 }
 
 /// The Secret name and key in `spec.authentication.password`.
@@ -77,14 +82,14 @@ pub fn find<'a>(
     if let Some((name, key)) = source(user) {
         let field = "spec.authentication.password";
         let Some(secret) = &secrets.provided else {
-            return reject("SecretNotFound", format!("{field}: Secret {name} does not exist"));
+            return reject(SECRET_NOT_FOUND, format!("{field}: Secret {name} does not exist"));
         };
         if is_reserved(secret, key, &user.spec.cluster) {
             let problem = "belongs to the operator. Put the password into a Secret of your own";
-            return reject("InvalidPassword", format!("{field}: Secret {name} {problem}"));
+            return reject(INVALID_PASSWORD, format!("{field}: Secret {name} {problem}"));
         }
         if !secret.data.iter().any(|data| data.contains_key(key)) {
-            return reject("SecretNotFound", format!("{field}: Secret {name} has no key {key}"));
+            return reject(SECRET_NOT_FOUND, format!("{field}: Secret {name} has no key {key}"));
         }
 
         return match text(secret, key).filter(|password| is_usable(password)) {
@@ -92,7 +97,7 @@ pub fn find<'a>(
             None => {
                 let problem = "must be a single line of text; check for a trailing newline, which `echo` \
                     without `-n` adds";
-                reject("InvalidPassword", format!("{field}: key {key} of Secret {name} {problem}"))
+                reject(INVALID_PASSWORD, format!("{field}: key {key} of Secret {name} {problem}"))
             }
         };
     }
@@ -112,7 +117,7 @@ pub fn find<'a>(
             "user {name} already has a password that this KafkaUser did not create: provide it in \
              spec.authentication.password, or delete it with kafka-configs.sh --delete-config"
         );
-        return reject("PasswordExists", message);
+        return reject(PASSWORD_EXISTS, message);
     }
 
     Ok(None)
@@ -175,7 +180,7 @@ mod tests {
     }
 
     fn reason(user: &KafkaUser, secrets: &Secrets, has_unmanaged_password: bool) -> &'static str {
-        find(user, secrets, has_unmanaged_password).unwrap_err().reason
+        find(user, secrets, has_unmanaged_password).unwrap_err().reason.as_str()
     }
 
     #[test]

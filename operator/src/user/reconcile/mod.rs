@@ -31,6 +31,7 @@ use ottla_api::{
     KafkaCluster, KafkaUser,
     conditions::{self, Outcome},
     names,
+    reasons::user::{APPLY_REFUSED, CLUSTER_UNREACHABLE},
     user::AuthenticationType,
 };
 use ottla_client::admin::RevocationList;
@@ -531,7 +532,7 @@ pub async fn report_failure(
     let name = &input.key.name;
     let outcome = match error {
         UserReconcileError::Write(error) => {
-            error.user_message(failing_for).map(|message| Outcome::degraded("ApplyRefused", message, false))
+            error.user_message(failing_for).map(|message| Outcome::degraded(APPLY_REFUSED, message, false))
         }
         UserReconcileError::Kafka(_)
         | UserReconcileError::BatchFailed(_)
@@ -541,7 +542,7 @@ pub async fn report_failure(
                  retries; if this persists, check the cluster's conditions and that the operator can \
                  reach ports 9090 and 9091"
             );
-            let unreachable = Outcome::degraded("ClusterUnreachable", message, false);
+            let unreachable = Outcome::degraded(CLUSTER_UNREACHABLE, message, false);
             if input.cluster.as_ref().is_some_and(is_ready) {
                 (failing_for >= UNREACHABLE_AFTER).then_some(unreachable)
             } else {

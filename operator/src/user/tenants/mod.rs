@@ -38,7 +38,7 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::{ResourceExt, runtime::events::EventType};
-use ottla_api::{KafkaUser, conditions::Outcome};
+use ottla_api::{KafkaUser, conditions::Outcome, reasons::events::ACL_REMOVED};
 use ottla_client::admin::RevocationList;
 use ottla_quorum::image::ConfigResource;
 use std::{
@@ -532,7 +532,7 @@ async fn delete_forbidden_acls(
         );
         tracing::info!(cluster = reconciler.input.key.name, "{note}");
         if index < MAX_EVENTS {
-            report::event(reconciler.context, &user.resource, EventType::Warning, "AclRemoved", note).await;
+            report::event(reconciler.context, &user.resource, EventType::Warning, ACL_REMOVED, note).await;
         }
     }
     Ok(())

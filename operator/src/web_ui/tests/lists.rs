@@ -1,6 +1,7 @@
 //! The lists of topics and users.
 
 use super::*;
+use ottla_api::reasons::topic::{CLUSTER_NOT_READY, INVALID_CONFIG};
 
 fn column(list: &Value, field: &str) -> Value {
     list["items"].as_array().unwrap().iter().map(|item| item[field].clone()).collect()
@@ -53,7 +54,7 @@ async fn ten_thousand_topics_are_paged_and_filtered() {
     let topics: Vec<_> = names.iter().map(|name| (name.as_str(), one_partition)).collect();
     let key = sample_clusters::key("staging", "new");
     sources.context.metadata.set_image_from(&key, sample_clusters::metadata(&topics), String::new());
-    let mut failed = sample_clusters::member("new", "last", &Outcome::degraded("InvalidConfig", "", false));
+    let mut failed = sample_clusters::member("new", "last", &Outcome::degraded(INVALID_CONFIG, "", false));
     failed["metadata"]["namespace"] = json!("staging");
     failed["spec"]["topicName"] = json!("Topic-9999");
     sample_clusters::add_topic(&sources, failed);
@@ -76,7 +77,7 @@ async fn ten_thousand_topics_are_paged_and_filtered() {
 #[tokio::test(start_paused = true)]
 async fn a_state_in_a_filter_selects_only_that_state() {
     let sources = samples();
-    let waiting = Outcome::progressing("ClusterNotReady", "");
+    let waiting = Outcome::progressing(CLUSTER_NOT_READY, "");
     sample_clusters::add_topic(&sources, sample_clusters::member("payments", "waiting", &waiting));
     for name in ["notes", "pending-orders"] {
         sample_clusters::add_topic(&sources, sample_clusters::member("payments", name, &Outcome::ready("")));

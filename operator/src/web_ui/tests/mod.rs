@@ -6,7 +6,10 @@ use super::{
 };
 use axum::body::{Body, to_bytes};
 use futures::FutureExt;
-use ottla_api::conditions::Outcome;
+use ottla_api::{
+    conditions::Outcome,
+    reasons::{connect::WORKER_UNHEALTHY, topic::INVALID_CONFIG},
+};
 use serde_json::{Value, json};
 use std::{fs, time::Duration};
 use tokio::time::Instant;
@@ -155,12 +158,12 @@ async fn a_cluster_counts_its_own_resources_with_problems() {
     assert_eq!(counts(&sources, "orders").await, json!([0, 0, 0, 0]));
     assert_eq!(counts(&sources, "payments").await, json!([1, 1, 0, 1]));
 
-    let partly_applied = Outcome::degraded("InvalidConfig", "", true);
+    let partly_applied = Outcome::degraded(INVALID_CONFIG, "", true);
     let mut edited = sample_clusters::member("payments", "edited", &partly_applied);
     edited["metadata"]["generation"] = json!(2);
     sample_clusters::add_topic(&sources, edited);
     sample_clusters::add_topic(&sources, sample_clusters::member("payments", "partly", &partly_applied));
-    sample_clusters::add_connect(&sources, &Outcome::degraded("WorkerUnhealthy", "", true));
+    sample_clusters::add_connect(&sources, &Outcome::degraded(WORKER_UNHEALTHY, "", true));
     assert_eq!(counts(&sources, "payments").await, json!([2, 1, 1, 1]));
 
     assert_eq!(counts(&Sources::new(sources.context), "payments").await, json!([null, null, 1, 1]));

@@ -33,6 +33,7 @@ use ottla_api::{
         DroppedRecords, KafkaConnectorStatus, RunState, TargetState,
         properties::{TOLERANCE, is_tolerant},
     },
+    reasons::connector::{APPLYING, CONFLICT, DELETING, TOPIC_NOT_FOUND, WORKERS_RESTARTING},
 };
 use outcomes::missing_read_topic_message;
 use std::{
@@ -145,7 +146,7 @@ impl Decider<'_> {
 
         let cause = reported.and_then(|reported| reported.cause.as_ref());
         Decision {
-            outcome: Outcome::progressing("Applying", "waiting for Kafka Connect to start the connector"),
+            outcome: Outcome::progressing(APPLYING, "waiting for Kafka Connect to start the connector"),
             action: None,
             target: resource.spec.state,
             owns_connector: self.parsed.has_finalizer(),
@@ -160,7 +161,7 @@ impl Decider<'_> {
             "connector {} is already managed by KafkaConnector {owner}, so this one has no effect; delete one of them",
             self.parsed.resource.connector_name()
         );
-        decision.outcome = Outcome::degraded("Conflict", message, false);
+        decision.outcome = Outcome::degraded(CONFLICT, message, false);
         decision.status = KafkaConnectorStatus::default();
         decision.owns_connector = false;
     }
@@ -188,7 +189,7 @@ impl Decider<'_> {
             Ok(_) => self.with_last_error("the connector is being deleted", Action::Delete, intent),
             Err(unavailable) => format!("the connector cannot be deleted yet: {}", unavailable.message),
         };
-        decision.outcome = Outcome::progressing("Deleting", message);
+        decision.outcome = Outcome::progressing(DELETING, message);
     }
 
     fn converge(&self, desired: &DesiredConnector, listing: &Listing, decision: &mut Decision) {
@@ -222,7 +223,7 @@ impl Decider<'_> {
             decision.action = action.filter(|(action, _)| *action != Action::RestartFailed);
         } else if let Some(topic) = self.missing_read_topic(desired, running) {
             // Restarts would only lengthen the backoff.
-            decision.outcome = Outcome::degraded("TopicNotFound", missing_read_topic_message(topic), false);
+            decision.outcome = Outcome::degraded(TOPIC_NOT_FOUND, missing_read_topic_message(topic), false);
         } else {
             decision.outcome = self.current_outcome(desired, running, decision.status.restarts.as_ref());
             // Workers that are not admitted may have lost their ACLs.
@@ -301,7 +302,7 @@ impl Decider<'_> {
 
         if desired.references != References::None && !self.workers.are_secrets_current {
             let message = "waiting for the workers to restart with their current Secrets";
-            return Err(Outcome::progressing("WorkersRestarting", message));
+            return Err(Outcome::progressing(WORKERS_RESTARTING, message));
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use crate::{
 use ottla_api::{
     conditions::{self, Outcome, REASON_SEPARATOR, State},
     connect::{ConnectorRestarts, TargetState, properties::SINK_GROUP},
+    reasons::connector::{ACLS_PENDING, APPLYING, INVALID_CONFIG, RECOVERING, TOPIC_NOT_FOUND},
 };
 
 /// This many server errors take about two minutes, which is longer than a change of the leader.
@@ -37,20 +38,20 @@ impl Decider<'_> {
             restarts.filter(|restarts| should_run && !plan::has_recovered(restarts, self.time))
         {
             let message = format!("the connector was restarted after this failure: {}", restarts.last_cause);
-            return Outcome::progressing("Recovering", message);
+            return Outcome::progressing(RECOVERING, message);
         }
 
         // The producer of such a task waits forever, and the task stays `RUNNING`.
         let missing = desired.required_topics.iter().find(|topic| (self.workers.is_topic_missing)(topic));
         if let Some(topic) = missing.filter(|_| should_run) {
             let message = format!("spec.writes: topic {topic} does not exist; create a KafkaTopic for it");
-            return Outcome::degraded("TopicNotFound", message, false);
+            return Outcome::degraded(TOPIC_NOT_FOUND, message, false);
         }
 
         // Without automatic topic creation, a sink waits for a missing topic, and reads its others.
         let missing = desired.read_topics.iter().find(|topic| (self.workers.is_topic_missing)(topic));
         if let Some(topic) = missing.filter(|_| should_run) {
-            return Outcome::warning("TopicNotFound", missing_read_topic_message(topic));
+            return Outcome::warning(TOPIC_NOT_FOUND, missing_read_topic_message(topic));
         }
 
         if let Some(group) = desired.sink_group.as_ref().filter(|_| desired.is_group_inherited) {
@@ -79,7 +80,7 @@ impl Decider<'_> {
             }
             _ => {
                 let message = self.with_last_error("the config is being sent", action, intent);
-                return Outcome::progressing("Applying", message);
+                return Outcome::progressing(APPLYING, message);
             }
         };
 
@@ -89,7 +90,7 @@ impl Decider<'_> {
         };
         let cause = self.quote_rejection(message, desired.references);
         Outcome::degraded(
-            "InvalidConfig",
+            INVALID_CONFIG,
             format!("Kafka Connect {problem} spec.config{properties}: {cause}"),
             false,
         )
@@ -114,7 +115,7 @@ impl Decider<'_> {
         let message = format!(
             "waiting for the connector's ACLs; if this lasts, check the conditions of KafkaConnect {connect}"
         );
-        Outcome::progressing("AclsPending", message)
+        Outcome::progressing(ACLS_PENDING, message)
     }
 
     /// The outcome of a spec that is not in effect yet. The resource stays ready if it was, as long as its

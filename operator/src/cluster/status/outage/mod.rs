@@ -13,12 +13,17 @@ use ottla_api::{
     cluster::Mode,
     conditions::{self, ConditionType, Outcome},
     names,
+    reasons::{
+        Reason,
+        cluster::{
+            ADDRESS_PENDING, CERTIFICATE_PENDING, GATEWAY_API_MISSING, PARTITIONS_OFFLINE, ROUTE_FORBIDDEN,
+            ROUTE_PENDING, ROUTE_REJECTED, SERVICE_MISSING,
+        },
+    },
 };
 use ottla_quorum::{MetadataImage, image::PartitionImage};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
-
-const OFFLINE: &str = "PartitionsOffline";
 
 /// Enough for an election, or for a Gateway to see a new Service.
 const SHORT_GRACE: Duration = Duration::from_secs(30);
@@ -36,7 +41,7 @@ type CurrentOutages = BTreeMap<OutageKey, String>;
 pub fn find(
     inputs: &StatusInputs<'_>,
     image: Option<&MetadataImage>,
-    listeners: Option<(&'static str, String)>,
+    listeners: Option<(Reason, String)>,
 ) -> CurrentOutages {
     if inputs.cluster.mode == Mode::Paused {
         return CurrentOutages::new();
@@ -79,9 +84,9 @@ pub async fn report(
     let degraded = combine(outcome, persistent_outages);
     if let Some((reason, message)) = &degraded
         && *reason != outcome.reason
-        && reported_message(previous, reason).is_none()
+        && reported_message(previous, *reason).is_none()
     {
-        event(context, &inputs.resource.object_ref(&()), EventType::Warning, reason, message.clone()).await;
+        event(context, &inputs.resource.object_ref(&()), EventType::Warning, *reason, message.clone()).await;
     }
 
     let generation = inputs.resource.metadata.generation;
@@ -92,12 +97,9 @@ pub async fn report(
 }
 
 /// The reason and the message of `Degraded`. The outcome's own problem comes first, as it is often the cause.
-fn combine(
-    outcome: &Outcome,
-    mut persistent_outages: BTreeMap<&'static str, &str>,
-) -> Option<(&'static str, String)> {
+fn combine(outcome: &Outcome, mut persistent_outages: BTreeMap<Reason, &str>) -> Option<(Reason, String)> {
     let (reason, first) = if outcome.state.is_degraded() {
-        persistent_outages.remove(outcome.reason);
+        persistent_outages.remove(&outcome.reason);
         (outcome.reason, outcome.message.as_str())
     } else {
         persistent_outages.pop_first()?
@@ -109,7 +111,7 @@ fn combine(
 }
 
 /// The message that `Degraded` has for this reason.
-fn reported_message<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
+fn reported_message(conditions: &[Condition], reason: Reason) -> Option<&str> {
     let degraded = conditions::find(ConditionType::Degraded, conditions)?;
     conditions::problems(degraded)
         .into_iter()
@@ -156,8 +158,8 @@ fn without_metadata(inputs: &StatusInputs<'_>) -> Option<(OutageKey, String)> {
         ));
     }
 
-    let message = reported_message(inputs.conditions(), OFFLINE)?;
-    Some((OutageKey { reason: OFFLINE, grace: SHORT_GRACE, broker: None }, message.to_owned()))
+    let message = reported_message(inputs.conditions(), PARTITIONS_OFFLINE)?;
+    Some((OutageKey { reason: PARTITIONS_OFFLINE, grace: SHORT_GRACE, broker: None }, message.to_owned()))
 }
 
 /// The brokers that the partition's next leader has to come from.
@@ -179,9 +181,9 @@ fn down_brokers(inputs: &StatusInputs<'_>) -> BTreeMap<i32, Option<Duration>> {
 
 /// Any of `brokers` can end the outage, so the longest grace period applies. `None` in a rolling restart.
 fn offline_key(brokers: &[i32], down: &BTreeMap<i32, Option<Duration>>) -> Option<OutageKey> {
-    let mut key = OutageKey { reason: OFFLINE, grace: SHORT_GRACE, broker: None };
+    let mut key = OutageKey { reason: PARTITIONS_OFFLINE, grace: SHORT_GRACE, broker: None };
     for (id, grace) in brokers.iter().filter_map(|id| down.get_key_value(id)) {
-        key = key.max(OutageKey { reason: OFFLINE, grace: (*grace)?, broker: Some(*id) });
+        key = key.max(OutageKey { reason: PARTITIONS_OFFLINE, grace: (*grace)?, broker: Some(*id) });
     }
     Some(key)
 }
@@ -194,20 +196,20 @@ fn missing_service(inputs: &StatusInputs<'_>) -> Option<(OutageKey, String)> {
     let name = recorded.find(|name| inherited.services.iter().all(|service| service.name_any() != **name))?;
 
     let message = format!("the inherited Service {name} was deleted or replaced; see status.warnings");
-    Some((OutageKey { reason: "ServiceMissing", grace: SHORT_GRACE, broker: None }, message))
+    Some((OutageKey { reason: SERVICE_MISSING, grace: SHORT_GRACE, broker: None }, message))
 }
 
 /// The grace period for this `ListenersReady` reason, or `None` if it is not an outage.
-fn listener_grace(inputs: &StatusInputs<'_>, reason: &str) -> Option<Duration> {
+fn listener_grace(inputs: &StatusInputs<'_>, reason: Reason) -> Option<Duration> {
     // A Gateway may report a Service as unresolved while its broker restarts.
     let is_restart = inputs.actions.addresses.routes.problems.values().all(|problem| problem.is_accepted)
         && inputs.nodes.iter().any(|node| !node.ready);
 
     match reason {
-        "RoutePending" | "RouteRejected" if is_restart => None,
-        "RouteRejected" | "RouteForbidden" | "GatewayApiMissing" => Some(SHORT_GRACE),
-        "RoutePending" => Some(ROUTE_GRACE),
-        "AddressPending" | "CertificatePending" => Some(LONG_GRACE),
+        ROUTE_PENDING | ROUTE_REJECTED if is_restart => None,
+        ROUTE_REJECTED | ROUTE_FORBIDDEN | GATEWAY_API_MISSING => Some(SHORT_GRACE),
+        ROUTE_PENDING => Some(ROUTE_GRACE),
+        ADDRESS_PENDING | CERTIFICATE_PENDING => Some(LONG_GRACE),
         _ => None,
     }
 }

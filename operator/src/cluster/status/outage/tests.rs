@@ -3,7 +3,13 @@ use crate::{
     cluster::{act::ActionOutcome, observe::Observed, spec::ValidatedCluster},
     fixtures::{cluster, validated},
 };
-use ottla_api::{KafkaCluster, ids::NodeId};
+use ottla_api::{
+    KafkaCluster,
+    ids::NodeId,
+    reasons::cluster::{
+        ADDRESS_PENDING, CERTIFICATE_ENDING, INVALID_SPEC, PARTITIONS_OFFLINE, ROUTE_REJECTED,
+    },
+};
 use ottla_wire::{
     Uuid,
     records::metadata::{PartitionRecord, TopicRecord},
@@ -28,7 +34,7 @@ impl Fixture {
     }
 
     /// The grace period of each outage, in seconds.
-    fn grace_periods(&self, image: Option<&MetadataImage>, listeners: Option<&'static str>) -> Vec<u64> {
+    fn grace_periods(&self, image: Option<&MetadataImage>, listeners: Option<Reason>) -> Vec<u64> {
         let inputs = StatusInputs::new(&self.resource, &self.cluster, &self.observed, &self.actions);
         let outages = find(&inputs, image, listeners.map(|reason| (reason, String::new())));
         outages.keys().map(|outage| outage.grace.as_secs()).collect()
@@ -86,24 +92,24 @@ fn a_cluster_without_a_ready_broker_is_offline_unless_it_is_new_or_hibernated() 
     assert_eq!(fixture.grace_periods(None, None), [60]);
 
     fixture.cluster.mode = Mode::Paused;
-    assert!(fixture.grace_periods(None, Some("AddressPending")).is_empty());
+    assert!(fixture.grace_periods(None, Some(ADDRESS_PENDING)).is_empty());
 }
 
 #[test]
 fn only_listener_problems_that_affect_clients_are_outages() {
     let fixture = Fixture::with_pod(tests::ready());
-    assert_eq!(fixture.grace_periods(None, Some("AddressPending")), [300]);
-    assert_eq!(fixture.grace_periods(None, Some("RouteRejected")), [30]);
-    assert!(fixture.grace_periods(None, Some("CertificateEnding")).is_empty());
+    assert_eq!(fixture.grace_periods(None, Some(ADDRESS_PENDING)), [300]);
+    assert_eq!(fixture.grace_periods(None, Some(ROUTE_REJECTED)), [30]);
+    assert!(fixture.grace_periods(None, Some(CERTIFICATE_ENDING)).is_empty());
 }
 
 #[test]
 fn another_problem_keeps_its_reason_and_does_not_hide_an_outage() {
-    let outages = BTreeMap::from([(OFFLINE, "no leader"), ("RouteRejected", "no match")]);
+    let outages = BTreeMap::from([(PARTITIONS_OFFLINE, "no leader"), (ROUTE_REJECTED, "no match")]);
     for (outcome, expected) in [
-        (Outcome::ready("fine"), OFFLINE),
-        (Outcome::degraded(OFFLINE, "no leader", true), OFFLINE),
-        (Outcome::degraded("InvalidSpec", "a typo", true), "InvalidSpec"),
+        (Outcome::ready("fine"), PARTITIONS_OFFLINE),
+        (Outcome::degraded(PARTITIONS_OFFLINE, "no leader", true), PARTITIONS_OFFLINE),
+        (Outcome::degraded(INVALID_SPEC, "a typo", true), INVALID_SPEC),
     ] {
         let problem = combine(&outcome, outages.clone());
         let written = [conditions::build(
@@ -117,9 +123,9 @@ fn another_problem_keeps_its_reason_and_does_not_hide_an_outage() {
 
         assert_eq!(written[0].reason, expected);
         assert_eq!(written[0].message.matches("no leader").count(), 1);
-        assert_eq!(reported_message(&written, OFFLINE), Some("no leader"));
-        assert_eq!(reported_message(&written, "RouteRejected"), Some("no match"));
-        assert_eq!(reported_message(&written, "AddressPending"), None);
+        assert_eq!(reported_message(&written, PARTITIONS_OFFLINE), Some("no leader"));
+        assert_eq!(reported_message(&written, ROUTE_REJECTED), Some("no match"));
+        assert_eq!(reported_message(&written, ADDRESS_PENDING), None);
     }
 }
 

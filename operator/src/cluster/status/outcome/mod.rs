@@ -4,15 +4,9 @@
 use super::{
     StatusInputs, ephemeral,
     health::HealthProblem,
-    nodes::{UNSCHEDULABLE, pod_not_ready, volume_not_bound},
+    nodes::{pod_not_ready, volume_not_bound},
 };
-use crate::cluster::{
-    act::{
-        dynamic_config::{PENDING, UNREACHABLE},
-        security::NOT_IN_FORCE,
-    },
-    plan::{pause, quorum},
-};
+use crate::cluster::plan::{pause, quorum};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use ottla_api::{
@@ -20,6 +14,15 @@ use ottla_api::{
     conditions::{self, ConditionType, Outcome, State},
     ids::NodeId,
     names,
+    reasons::{
+        Reason,
+        cluster::{
+            BACKUP_EXISTS, BACKUP_UNCHECKED, BROKER_UNREACHED, CLAIM_CONFLICT, CONFIGURATION_PENDING, PAUSED,
+            PAUSING, POD_UNSCHEDULABLE, QUORUM_CHANGING, QUORUM_LOST, READY, REBALANCING, RESTARTING,
+            RESTORE_REFUSED, ROLLOUT_HELD, ROUTE_PENDING, SCALE_DOWN_BLOCKED, SCALING_DOWN,
+            SECURITY_NOT_IN_FORCE,
+        },
+    },
     rollout::{RolloutState, RolloutStatus},
 };
 use ottla_backup::state::HoldReason;
@@ -64,7 +67,7 @@ pub fn outcome(inputs: &StatusInputs<'_>) -> Outcome {
 }
 
 /// A refused object sets `Degraded` whatever else is reported. It does not change `Ready`.
-fn with_refusal(outcome: Outcome, (reason, refusal): (&'static str, String)) -> Outcome {
+fn with_refusal(outcome: Outcome, (reason, refusal): (Reason, String)) -> Outcome {
     let also = conditions::REASON_SEPARATOR;
     match outcome.state {
         State::Ready | State::ReadyProgressing | State::ReadyWithWarning => {
@@ -82,7 +85,7 @@ fn with_refusal(outcome: Outcome, (reason, refusal): (&'static str, String)) -> 
 }
 
 /// A change is in progress while the cluster stays ready.
-fn progressing(reason: &'static str, message: String) -> Outcome {
+fn progressing(reason: Reason, message: String) -> Outcome {
     Outcome { reason, message, state: State::ReadyProgressing }
 }
 
@@ -95,11 +98,11 @@ fn paused(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     if pods.is_empty() && inputs.observed.stateful_sets.iter().all(|set| pause::replicas(set) == 0) {
         let message =
             "hibernated by spec.mode: all nodes are stopped; volumes, IDs and addresses are kept".to_owned();
-        return Some(Outcome { reason: "Paused", message, state: State::Stopped });
+        return Some(Outcome { reason: PAUSED, message, state: State::Stopped });
     }
 
     Some(Outcome::progressing(
-        "Pausing",
+        PAUSING,
         format!("hibernating because of spec.mode: waiting for {} to stop", pods.join(", ")),
     ))
 }
@@ -110,10 +113,10 @@ pub fn held(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let message = format!("the cluster serves no client: {cause}");
     Some(match reason {
         HoldReason::BackupRefused | HoldReason::WeakerSettings => {
-            Outcome::degraded("RestoreRefused", message, false)
+            Outcome::degraded(RESTORE_REFUSED, message, false)
         }
-        HoldReason::BackupExists => Outcome::degraded("BackupExists", message, false),
-        HoldReason::StoreUnanswered => Outcome::degraded("BackupUnchecked", message, false),
+        HoldReason::BackupExists => Outcome::degraded(BACKUP_EXISTS, message, false),
+        HoldReason::StoreUnanswered => Outcome::degraded(BACKUP_UNCHECKED, message, false),
     })
 }
 
@@ -123,7 +126,7 @@ fn quorum_lost(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let (ready_count, majority) =
         inputs.ready_voters_below_majority().filter(|_| inputs.actions.voters.is_none())?;
     let cause = volume_not_bound(inputs).or_else(|| pod_not_ready(inputs))?;
-    let is_failure = cause.state == State::Degraded || cause.reason == UNSCHEDULABLE;
+    let is_failure = cause.state == State::Degraded || cause.reason == POD_UNSCHEDULABLE;
 
     let message = format!(
         "{ready_count} of {} controllers are ready, but {majority} are needed to elect leaders and change \
@@ -131,14 +134,14 @@ fn quorum_lost(inputs: &StatusInputs<'_>) -> Option<Outcome> {
         inputs.voters.len(),
         cause.message
     );
-    is_failure.then(|| Outcome::degraded("QuorumLost", message, false))
+    is_failure.then(|| Outcome::degraded(QUORUM_LOST, message, false))
 }
 
 fn route_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let (id, problem) = inputs.actions.addresses.routes.blocked_brokers.iter().next()?;
     let message = format!("broker {id} starts once its route is accepted: {}", problem.message());
     Some(match problem.reason {
-        "RoutePending" => progressing(problem.reason, message),
+        ROUTE_PENDING => progressing(problem.reason, message),
         reason => Outcome::degraded(reason, message, true),
     })
 }
@@ -150,7 +153,7 @@ fn foreign_pvc(inputs: &StatusInputs<'_>) -> Option<Outcome> {
         "PVC {claim} has this cluster's label {label}, but its name matches none of the cluster's nodes, \
          so it is ignored; remove the label"
     );
-    Some(Outcome::degraded("ClaimConflict", message, true))
+    Some(Outcome::degraded(CLAIM_CONFLICT, message, true))
 }
 
 fn scale_down_blocked(inputs: &StatusInputs<'_>) -> Option<Outcome> {
@@ -163,7 +166,7 @@ fn scale_down_blocked(inputs: &StatusInputs<'_>) -> Option<Outcome> {
         "spec.nodePools[{pool}].replicas: node {id} {reason}; lower the topic's replication factor, or \
          set the pool back to its previous number of nodes"
     );
-    Some(Outcome::degraded("ScaleDownBlocked", message, true))
+    Some(Outcome::degraded(SCALE_DOWN_BLOCKED, message, true))
 }
 
 fn quorum_changing(inputs: &StatusInputs<'_>) -> Option<Outcome> {
@@ -177,12 +180,12 @@ fn quorum_changing(inputs: &StatusInputs<'_>) -> Option<Outcome> {
             format!("removed controller {id} from the voters")
         }
     };
-    Some(progressing("QuorumChanging", message))
+    Some(progressing(QUORUM_CHANGING, message))
 }
 
 fn scaling_down(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let (id, reason) = inputs.actions.scale_down.pending.iter().next()?;
-    Some(progressing("ScalingDown", format!("node {id} {reason}")))
+    Some(progressing(SCALING_DOWN, format!("node {id} {reason}")))
 }
 
 fn restarting(inputs: &StatusInputs<'_>) -> Option<Outcome> {
@@ -192,12 +195,12 @@ fn restarting(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let message = || starting.chain(pending_restart_reasons(inputs)).collect::<Vec<_>>().join("; ");
 
     let is_in_progress = restart.is_requested || !restart.restarting.is_empty();
-    is_in_progress.then(|| progressing("Restarting", message()))
+    is_in_progress.then(|| progressing(RESTARTING, message()))
 }
 
 fn rebalancing(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let moves = inputs.actions.moves.describe(inputs.cluster.reassignment.rebalance);
-    moves.map(|message| progressing("Rebalancing", message))
+    moves.map(|message| progressing(REBALANCING, message))
 }
 
 /// Between the last replica move and the restart that follows, the spec is not in effect yet.
@@ -207,7 +210,7 @@ fn defaults_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
         "a rolling restart will follow, to apply the replication defaults for the new number of brokers";
     let is_next =
         inputs.cluster.replication_defaults.pending && restart.awaits_scaling && restart.remaining.is_some();
-    is_next.then(|| progressing("Restarting", message.to_owned()))
+    is_next.then(|| progressing(RESTARTING, message.to_owned()))
 }
 
 /// The reason why each pending node has not restarted yet.
@@ -224,15 +227,15 @@ fn configuration_pending(inputs: &StatusInputs<'_>) -> Option<Outcome> {
     let was_applied = conditions::is_true(ConditionType::ConfigurationApplied, before);
 
     match reason {
-        PENDING | UNREACHABLE if !was_applied && !conditions::is_ready(before) => {
+        CONFIGURATION_PENDING | BROKER_UNREACHED if !was_applied && !conditions::is_ready(before) => {
             Some(Outcome::progressing(reason, message))
         }
-        PENDING | UNREACHABLE
+        CONFIGURATION_PENDING | BROKER_UNREACHED
             if conditions::applied_generation(before) != inputs.resource.metadata.generation =>
         {
             Some(progressing(reason, message))
         }
-        NOT_IN_FORCE => Some(Outcome::degraded(reason, message, true)),
+        SECURITY_NOT_IN_FORCE => Some(Outcome::degraded(reason, message, true)),
         _ => None,
     }
 }
@@ -266,7 +269,7 @@ fn ready(inputs: &StatusInputs<'_>) -> Outcome {
     };
 
     let message = [vec!["all nodes are ready".to_owned()], details].concat().join("; ");
-    Outcome { reason: if is_rollout_blocked { "RolloutHeld" } else { "Ready" }, message, state: State::Ready }
+    Outcome { reason: if is_rollout_blocked { ROLLOUT_HELD } else { READY }, message, state: State::Ready }
 }
 
 /// A cluster that is recreated from retained PVCs with different nodes may wait forever for its old

@@ -5,7 +5,13 @@ use crate::{
     },
     fixtures::{cluster, initial_pvcs, validated},
 };
-use ottla_api::{KafkaCluster, KafkaClusterStatus};
+use ottla_api::{
+    KafkaCluster, KafkaClusterStatus,
+    reasons::cluster::{
+        APPLY_REFUSED, BROKER_FENCED, BROKER_UNREACHED, CONFIGURATION_PENDING, CONFIGURATION_REFUSED,
+        INVALID_SPEC,
+    },
+};
 use serde_json::json;
 
 /// The data that `StatusInputs` borrows.
@@ -58,8 +64,8 @@ fn reports_the_outcome_with_the_highest_priority() {
     fixture.actions.quorum = Some(quorum::QuorumPlan::Blocked("x".to_owned()));
     fixture.actions.restart.is_requested = true;
     fixture.actions.moves.status.filling = vec![0];
-    fixture.actions.dynamic_config.not_in_effect = Some((PENDING, "x".to_owned()));
-    fixture.health_problem = Some(HealthProblem::Persistent(Outcome::degraded("BrokerFenced", "x", true)));
+    fixture.actions.dynamic_config.not_in_effect = Some((CONFIGURATION_PENDING, "x".to_owned()));
+    fixture.health_problem = Some(HealthProblem::Persistent(Outcome::degraded(BROKER_FENCED, "x", true)));
     fixture.actions.restart.blocker = Some(RolloutBlocker::Paused);
 
     type Fix = fn(&mut Fixture);
@@ -74,7 +80,7 @@ fn reports_the_outcome_with_the_highest_priority() {
         ("ScalingDown", |fixture| fixture.actions.scale_down.pending.clear()),
         ("Restarting", |fixture| fixture.actions.restart.is_requested = false),
         ("Rebalancing", |fixture| fixture.actions.moves.status.filling.clear()),
-        (PENDING, |fixture| fixture.actions.dynamic_config.not_in_effect = None),
+        ("ConfigurationPending", |fixture| fixture.actions.dynamic_config.not_in_effect = None),
         ("BrokerFenced", |fixture| fixture.health_problem = None),
         ("RolloutHeld", |fixture| fixture.actions.restart.blocker = None),
         ("Ready", |_| {}),
@@ -96,10 +102,10 @@ fn unapplied_dynamic_config_delays_readiness() {
         fixture.outcome().state
     };
 
-    assert_eq!(state(PENDING, Vec::new()), State::Progressing, "it has never been in effect");
-    assert_eq!(state(UNREACHABLE, ready(Some(0))), State::ReadyProgressing, "the spec has changed");
-    assert_eq!(state(UNREACHABLE, ready(Some(1))), State::Ready);
-    assert_eq!(state("ConfigurationRefused", Vec::new()), State::Ready, "waiting would not fix it");
+    assert_eq!(state(CONFIGURATION_PENDING, Vec::new()), State::Progressing, "it has never been in effect");
+    assert_eq!(state(BROKER_UNREACHED, ready(Some(0))), State::ReadyProgressing, "the spec has changed");
+    assert_eq!(state(BROKER_UNREACHED, ready(Some(1))), State::Ready);
+    assert_eq!(state(CONFIGURATION_REFUSED, Vec::new()), State::Ready, "waiting would not fix it");
 }
 
 #[test]
@@ -108,7 +114,7 @@ fn a_transient_problem_is_reported_only_if_it_was_before() {
     fixture.health_problem = Some(HealthProblem::Transient { last_reported: None });
     assert_eq!(fixture.outcome().reason, "Ready");
 
-    let last_reported = Some(Outcome::degraded("BrokerFenced", "x", true));
+    let last_reported = Some(Outcome::degraded(BROKER_FENCED, "x", true));
     fixture.health_problem = Some(HealthProblem::Transient { last_reported });
     assert_eq!(fixture.outcome().reason, "BrokerFenced");
 }
@@ -153,12 +159,12 @@ fn a_refused_object_does_not_hide_hibernation() {
         resource.is_hibernated()
     };
     let refused = |fixture: &Fixture| {
-        with_refusal(fixture.outcome(), ("ApplyRefused", "Service demo: denied".to_owned()))
+        with_refusal(fixture.outcome(), (APPLY_REFUSED, "Service demo: denied".to_owned()))
     };
 
     let mut fixture = Fixture::ready();
     assert!(!is_hibernated(refused(&fixture)), "the nodes run with the last valid spec");
-    assert!(!is_hibernated(Outcome::degraded("InvalidSpec", "spec.config: unknown key", false)));
+    assert!(!is_hibernated(Outcome::degraded(INVALID_SPEC, "spec.config: unknown key", false)));
 
     fixture.cluster.mode = Mode::Paused;
     assert_eq!(fixture.outcome().reason, "Pausing");

@@ -8,7 +8,13 @@ use crate::{
 };
 use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
 use kube::{Resource, ResourceExt, runtime::events::EventType};
-use ottla_api::KafkaCluster;
+use ottla_api::{
+    KafkaCluster,
+    reasons::{
+        cluster::{CLASS_KEPT, EXPANSION_PENDING, EXPANSION_REFUSED, FILE_SYSTEM_RESIZE_PENDING},
+        events::VOLUME_GROWN,
+    },
+};
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -41,7 +47,7 @@ pub(super) async fn reconcile(
                     expansion.pvc_name, expansion.from, expansion.to
                 );
                 tracing::info!(cluster = cluster.name_any(), "{message}");
-                report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeGrown", message)
+                report::event(context, &cluster.object_ref(&()), EventType::Normal, VOLUME_GROWN, message)
                     .await;
             }
             Err(error) => {
@@ -65,7 +71,7 @@ pub fn rejection_problem(claim: &str, to: &str, why: &str) -> VolumeNotice {
     let advice = "set allowVolumeExpansion on its StorageClass if the driver supports expansion; otherwise \
         add a volume or a node pool with another StorageClass";
     VolumeNotice::warning(
-        "ExpansionRefused",
+        EXPANSION_REFUSED,
         format!("PVC {claim} cannot be expanded to {to}: {advice} ({why})"),
     )
 }
@@ -127,10 +133,7 @@ fn pvc_problem(volume: &ExistingVolume<'_>) -> Option<VolumeNotice> {
         true if can_lower_request(volume) || desired.is_some_and(|spec| spec.auto_grow.is_some()) => {
             let advice = "the storage driver rejected this size; request a size that it supports, or add \
                 another volume or node pool";
-            Some(VolumeNotice::warning(
-                "ExpansionRefused",
-                format!("PVC {name} cannot be expanded: {advice}"),
-            ))
+            Some(VolumeNotice::warning(EXPANSION_REFUSED, format!("PVC {name} cannot be expanded: {advice}")))
         }
         // The spec no longer requests the rejected size.
         true => None,
@@ -149,7 +152,7 @@ fn pvc_problem(volume: &ExistingVolume<'_>) -> Option<VolumeNotice> {
         let advice = "a PVC cannot change its StorageClass: set the previous class again, and add a volume \
             or a node pool with the new one";
         Some(VolumeNotice::warning(
-            "ClassKept",
+            CLASS_KEPT,
             format!("{field}: PVC {name} has StorageClass {actual_class}, not {desired_class}; {advice}"),
         ))
     })
@@ -192,12 +195,12 @@ fn pending(claim: &PersistentVolumeClaim) -> Option<VolumeNotice> {
         let message = format!(
             "PVC {name} was expanded to {request}, but its file system is still {actual}: {advice}{error}"
         );
-        VolumeNotice::not_ready("FileSystemResizePending", message)
+        VolumeNotice::not_ready(FILE_SYSTEM_RESIZE_PENDING, message)
     } else {
         let message = format!(
             "PVC {name} is waiting for the storage driver to expand it from {actual} to {request}{error}"
         );
-        VolumeNotice::not_ready("ExpansionPending", message)
+        VolumeNotice::not_ready(EXPANSION_PENDING, message)
     })
 }
 

@@ -64,7 +64,7 @@ fn reports_the_resize_status_of_a_pvc() {
         let cluster = sized("5Gi");
         let observed = with_status(&sized("5Gi"), &status);
         let problem = existing_volumes(&cluster, &observed).iter().find_map(pvc_problem);
-        assert_eq!(problem.map(|n| n.reason), reason, "{status}");
+        assert_eq!(problem.map(|n| n.reason.as_str()), reason, "{status}");
     }
 }
 
@@ -77,7 +77,7 @@ fn a_rejected_size_can_be_lowered_again() {
         let volumes = existing_volumes(&cluster, &observed);
         (
             due_expansions(&volumes).into_iter().map(|expansion| expansion.to).next(),
-            volumes.iter().find_map(pvc_problem).map(|problem| problem.reason),
+            volumes.iter().find_map(pvc_problem).map(|problem| problem.reason.as_str()),
         )
     };
 

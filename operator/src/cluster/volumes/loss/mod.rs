@@ -23,6 +23,10 @@ use ottla_api::{
     cluster::Role,
     ids::{NodeId, Uuid},
     names,
+    reasons::{
+        cluster::{CLAIM_DELETED, VOLUME_EMPTY, VOLUME_LOST},
+        events::VOLUME_REBUILT,
+    },
 };
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -220,8 +224,8 @@ fn blocked_problem(volume: &LostVolume, blocker: &RebuildBlocker) -> VolumeNotic
     let claim = &volume.pvc_name;
     let node = volume.node;
     let (reason, symptom) = match volume.loss {
-        LossKind::Lost => ("VolumeLost", "its PersistentVolume no longer exists"),
-        LossKind::Empty => ("VolumeEmpty", "its volume was formatted before, but is now empty"),
+        LossKind::Lost => (VOLUME_LOST, "its PersistentVolume no longer exists"),
+        LossKind::Empty => (VOLUME_EMPTY, "its volume was formatted before, but is now empty"),
     };
     let (why, advice) = match blocker {
         RebuildBlocker::Unrecoverable(why) => {
@@ -319,7 +323,7 @@ async fn rebuild(
     let message =
         format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.pvc_name, volume.node);
     tracing::warn!(cluster = cluster.name_any(), "{message}");
-    report::event(context, &cluster.object_ref(&()), EventType::Warning, "VolumeRebuilt", message).await;
+    report::event(context, &cluster.object_ref(&()), EventType::Warning, VOLUME_REBUILT, message).await;
     Ok(())
 }
 
@@ -339,7 +343,7 @@ fn deleted_pvc_problems(volumes: &[ExistingVolume<'_>]) -> Vec<VolumeNotice> {
             volume.pvc_name(),
             volume.node
         );
-        VolumeNotice::warning("ClaimDeleted", message)
+        VolumeNotice::warning(CLAIM_DELETED, message)
     };
 
     // An unbound PVC has no data, and its pod is not scheduled and does not keep it.

@@ -20,7 +20,13 @@ use crate::{
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
-use ottla_api::{DeletionPolicy, KafkaCluster, names};
+use ottla_api::{
+    DeletionPolicy, KafkaCluster, names,
+    reasons::{
+        cluster::{VOLUME_LEAVING, VOLUME_STUCK},
+        events::VOLUME_REMOVED,
+    },
+};
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -118,7 +124,7 @@ async fn reconcile_node(
              next reconciliation"
         );
         plan.notices.push(VolumeNotice::info(
-            "VolumeLeaving",
+            VOLUME_LEAVING,
             format!(
                 "failed to move partitions off a volume of node {node} that is being removed: {error}; will \
                  retry"
@@ -143,7 +149,7 @@ async fn reconcile_node(
 
         if let Err(error) = result {
             plan.notices.push(VolumeNotice::info(
-                "VolumeLeaving",
+                VOLUME_LEAVING,
                 format!(
                     "failed to update or delete PVC {claim}, whose volume is being removed: {error}; will \
                      retry"
@@ -154,7 +160,7 @@ async fn reconcile_node(
             let outcome =
                 if *policy == DeletionPolicy::Retain { "retained its PVC" } else { "deleted its PVC" };
             let message = format!("removed volume {id} from node {node}; {outcome} {claim}");
-            report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeRemoved", message)
+            report::event(context, &cluster.object_ref(&()), EventType::Normal, VOLUME_REMOVED, message)
                 .await;
         }
     }
@@ -184,7 +190,7 @@ pub fn plan(volumes: &[ExistingVolume<'_>], directories: Option<&[LogDirectory]>
         // The node may be restarting, so move nothing and leave the removal state unchanged.
         let all: Vec<_> = volumes.iter().filter(|v| needs_update(v)).map(ExistingVolume::pvc_name).collect();
         let message = format!("PVC {}: removal is waiting for its broker to respond", all.join(", "));
-        plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
+        plan.notices.push(VolumeNotice::info(VOLUME_LEAVING, message));
         return plan;
     }
 
@@ -207,7 +213,7 @@ pub fn plan(volumes: &[ExistingVolume<'_>], directories: Option<&[LogDirectory]>
                     "PVC {}: the volume is empty, and is removed when its node restarts",
                     volume.pvc_name()
                 );
-                plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
+                plan.notices.push(VolumeNotice::info(VOLUME_LEAVING, message));
             }
             (None, _) => plan_drain(volume, directories, &targets, &mut plan),
         }
@@ -261,7 +267,7 @@ fn plan_drain(
                 "PVC {claim} cannot be removed: its log directory has failed and may still hold \
                  partitions; repair the volume"
             );
-            plan.notices.push(VolumeNotice::warning("VolumeStuck", message));
+            plan.notices.push(VolumeNotice::warning(VOLUME_STUCK, message));
         } else {
             plan.states.insert(volume.id, RemovalPhase::Empty);
         }
@@ -275,7 +281,7 @@ fn plan_drain(
             let message = format!(
                 "PVC {claim}: cordoning its log directory before removal, so that it gets no new partitions"
             );
-            plan.notices.push(VolumeNotice::info("VolumeLeaving", message));
+            plan.notices.push(VolumeNotice::info(VOLUME_LEAVING, message));
         }
         return;
     }
@@ -285,11 +291,11 @@ fn plan_drain(
     let count = directory.replicas.len();
     plan.notices.push(match unplaced_bytes {
         0 => VolumeNotice::info(
-            "VolumeLeaving",
+            VOLUME_LEAVING,
             format!("PVC {claim}: moving {count} partition(s) to the node's other volumes"),
         ),
         bytes => VolumeNotice::warning(
-            "VolumeStuck",
+            VOLUME_STUCK,
             format!(
                 "PVC {claim} cannot be removed: the node's other volumes have no space for {} MiB of its \
                  data; expand them, or add this volume back to the spec",

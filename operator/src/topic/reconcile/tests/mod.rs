@@ -383,7 +383,7 @@ async fn a_ready_cluster_is_reported_unreachable_after_30_seconds() {
             )
         };
         let first = (0..60).find(|seconds| outcome_at(*seconds).is_some()).unwrap();
-        (first, outcome_at(first).unwrap().reason)
+        (first, outcome_at(first).unwrap().reason.as_str())
     };
 
     assert_eq!(first_report(&input), (30, "ClusterUnreachable"));

@@ -9,7 +9,7 @@ use crate::{
     context::tenants::{Readers, TenantsByTopic, UserCounts},
     kafka::AclEntry,
     ownership::{NoOwner, OwnerRecords},
-    tenant::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
+    tenant::grants::Grants,
     user::{
         acl::{self, AclSet},
         owners,
@@ -19,7 +19,14 @@ use crate::{
     },
 };
 use kube::ResourceExt;
-use ottla_api::{KafkaTenant, KafkaUser, conditions::Outcome};
+use ottla_api::{
+    KafkaTenant, KafkaUser,
+    conditions::Outcome,
+    reasons::{
+        Reason,
+        user::{AUTHORIZATION_NOT_ENFORCED, LIMIT_EXCEEDED, NOT_PERMITTED},
+    },
+};
 use ottla_client::admin::RevocationList;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +71,7 @@ struct Allocation {
 }
 
 /// A condition's reason and message.
-type Problem = (&'static str, String);
+type Problem = (Reason, String);
 
 impl UserAdmission<'_> {
     /// Returns the decisions by qualified name, and each tenant's user count. Under a limit, users that
@@ -214,7 +221,7 @@ impl UserAdmission<'_> {
         }
 
         let violation = |entry: &AclEntry| Some((NOT_PERMITTED, self.acl_violation(entry, user, tenant)?));
-        let problem = (self.grants.suspension.clone().map(|message| (NOT_ENFORCED, message)))
+        let problem = (self.grants.suspension.clone().map(|message| (AUTHORIZATION_NOT_ENFORCED, message)))
             .or_else(|| desired.acls.iter().find_map(violation))
             .or_else(|| allocation.exceeded_limit(!has_access, &desired, &current, tenant));
         let Some((reason, message)) = problem else {

@@ -123,7 +123,7 @@ impl Fixture {
             AdmissionDecision::Admitted => "+".to_owned(),
             AdmissionDecision::Restricted(restriction) => format!("+{}", restriction.outcome.reason),
             AdmissionDecision::Rejected(outcome) | AdmissionDecision::AmbiguousOwner(outcome) => {
-                outcome.reason.to_owned()
+                outcome.reason.to_string()
             }
             AdmissionDecision::Pending => "pending".to_owned(),
         };
@@ -224,7 +224,7 @@ fn no_acl_changes_while_the_cluster_does_not_enforce_acls() {
 
     fixture.is_suspended = true;
     let edited = with_acls("red", "red.app", &[denied("red.b")]);
-    assert_eq!(fixture.reasons(&[edited]), [format!("+{NOT_ENFORCED}")]);
+    assert_eq!(fixture.reasons(&[edited]), ["+AuthorizationNotEnforced"]);
     assert_eq!(fixture.acls("red.app"), ["allow Read topic literal * red.a"]);
 }
 
@@ -237,7 +237,7 @@ fn reader_of_an_unmanaged_topic_keeps_its_acls_but_gets_no_new_ones() {
     assert_eq!(fixture.reasons(&users[..1]), ["+"]);
 
     fixture.readers = Some(Readers { frozen: shared_with_red(), ..Readers::default() });
-    assert_eq!(fixture.reasons(&users), ["+", NOT_PERMITTED]);
+    assert_eq!(fixture.reasons(&users), ["+", "NotPermitted"]);
 }
 
 #[test]
@@ -252,10 +252,10 @@ fn limits_block_only_new_users_and_higher_quotas() {
         with_quota("red.d", 0, 1),
     ];
 
-    assert_eq!(fixture.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
+    assert_eq!(fixture.reasons(&users), ["+", "LimitExceeded", "+", "LimitExceeded"]);
 
     fixture.tenants[0] = tenant("red", 1, &limits(1, 10));
-    assert_eq!(fixture.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
+    assert_eq!(fixture.reasons(&users), ["+", "LimitExceeded", "+", "LimitExceeded"]);
     assert_eq!(
         fixture.reasons(&[with_quota("red.a", 3, 61), with_quota("red.c", 1, 30)]),
         ["+LimitExceeded", "+"]
@@ -291,7 +291,7 @@ fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocatio
 
     let with_password = user("red", "red.app", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
     let users = [tls_user("red", 9_999), tls_user("red", 0), with_password, tls_user("blue", 0)];
-    assert_eq!(fixture.reasons(&users), [LIMIT_EXCEEDED, "+", "+", "+"]);
+    assert_eq!(fixture.reasons(&users), ["LimitExceeded", "+", "+", "+"]);
 }
 
 const PREFIXES: [&str; 6] = ["a.", "a_", "a.b.", "a-", "b.", "kafka-"];

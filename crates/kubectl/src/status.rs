@@ -2,7 +2,7 @@
 
 use ottla_api::KafkaTenant;
 use ottla_api::cluster::RestoreStatus;
-use ottla_api::conditions::{self, ConditionType};
+use ottla_api::conditions::{self, ConditionScope, ConditionType};
 use ottla_api::reasons::cluster::{NOT_SEEN, PAUSED, PAUSING, READY};
 use ottla_api::rollout::PlanStatus;
 
@@ -118,7 +118,7 @@ fn print_tiered_storage(cluster: &Cluster) {
     let Some(store) = &cluster.status.tiered_storage else { return };
 
     print_line(format!("Tiered storage: {}", store.location));
-    print_problems(cluster, &[ConditionType::StoreReachable, ConditionType::StoreFenced]);
+    print_problems(cluster, ConditionScope::TieredStorage);
     if let Some(usage) = &store.usage {
         print_line(format!(
             "  {} MiB uploaded, {} MiB waiting",
@@ -136,15 +136,13 @@ fn print_backup(cluster: &Cluster) {
 
     print_line(format!("Backup: {}\n  Oldest point: {oldest}, newest: {newest}", backup.location));
     print_line(format!("  Last drill: {drill}, Secrets: {}", backup.secrets));
-    print_problems(
-        cluster,
-        &[ConditionType::BackupCurrent, ConditionType::BackupHealthy, ConditionType::DrillSucceeded],
-    );
+    print_problems(cluster, ConditionScope::Backup);
 }
 
 /// The findings at the top are truncated, so each section lists its own problems.
-fn print_problems(cluster: &Cluster, types: &[ConditionType]) {
-    let matching = types.iter().filter_map(|type_| conditions::find(*type_, &cluster.status.conditions));
+fn print_problems(cluster: &Cluster, scope: ConditionScope) {
+    let types = ConditionType::ALL.iter().filter(|type_| type_.scope() == scope);
+    let matching = types.filter_map(|type_| conditions::find(*type_, &cluster.status.conditions));
     let reasons: Vec<_> = matching
         .filter(|condition| conditions::is_abnormal(condition))
         .map(|condition| condition.reason.as_str())

@@ -4,6 +4,7 @@ use super::load::ClusterLoad;
 use jiff::Timestamp;
 use ottla_api::{
     cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage},
+    conditions::ConditionType,
     reasons::Reason,
 };
 use ottla_client::admin::LateTransaction;
@@ -73,6 +74,28 @@ pub struct BackupHealth {
 }
 
 impl BackupHealth {
+    /// The reason and message if these reports alone make the condition false.
+    pub fn problem_of(&self, type_: ConditionType) -> Option<&(Reason, String)> {
+        match type_ {
+            ConditionType::BackupCurrent => self.problem.as_ref(),
+            ConditionType::BackupHealthy => self.maintenance_problem.as_ref(),
+            ConditionType::Ready
+            | ConditionType::Progressing
+            | ConditionType::Degraded
+            | ConditionType::Reconciling
+            | ConditionType::ListenersReady
+            | ConditionType::ConfigurationApplied
+            | ConditionType::VolumesReady
+            | ConditionType::TransactionsEnding
+            | ConditionType::TopicsReplicated
+            | ConditionType::StoreReachable
+            | ConditionType::StoreFenced
+            | ConditionType::DrillSucceeded
+            | ConditionType::Restored
+            | ConditionType::ReconciliationPaused => None,
+        }
+    }
+
     /// Copies the oldest and newest restore points to `status`. They keep their milliseconds, so that a
     /// restore to the displayed time selects exactly that restore point.
     pub fn set_restore_points(&self, status: &mut ClusterBackupStatus) {

@@ -23,7 +23,7 @@ use kube::{
 };
 use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
-    conditions::{self, ConditionType, Outcome},
+    conditions::{self, ConditionScope, ConditionType, Outcome},
     names,
     reasons::{
         RESTORE_ROLES, Reason,
@@ -369,29 +369,24 @@ fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Cont
     };
 
     let generation = cluster.metadata.generation;
-    [
-        (ConditionType::BackupCurrent, health.problem),
-        (ConditionType::BackupHealthy, health.maintenance_problem),
-    ]
-    .into_iter()
-    .filter(|(_, problem)| problem.is_some())
-    .map(|(type_, problem)| conditions::build(type_, false, problem, previous, generation, clock::now()))
-    .collect()
+    let failing = |&type_: &ConditionType| {
+        let problem = health.problem_of(type_)?.clone();
+        Some(conditions::build(type_, false, Some(problem), previous, generation, clock::now()))
+    };
+    ConditionType::ALL.iter().filter_map(failing).collect()
 }
 
 fn drop_unused_conditions(cluster: &KafkaCluster, status: &mut KafkaClusterStatus) {
     let is_reconciling =
         conditions::is_ready_for_earlier_spec(&status.conditions, cluster.metadata.generation);
-    for (type_, is_used) in [
-        (ConditionType::Reconciling, is_reconciling),
-        (ConditionType::StoreReachable, status.tiered_storage.is_some()),
-        (ConditionType::StoreFenced, status.tiered_storage.is_some()),
-        (ConditionType::BackupCurrent, status.backup.is_some()),
-        (ConditionType::BackupHealthy, status.backup.is_some()),
-        (ConditionType::DrillSucceeded, status.backup.is_some()),
-        (ConditionType::Restored, status.restore.is_some()),
-        (ConditionType::ReconciliationPaused, cluster.is_reconciliation_paused()),
-    ] {
-        status.conditions.retain(|condition| is_used || condition.type_ != type_.as_str());
-    }
+    let applies = |type_: ConditionType| match type_.scope() {
+        ConditionScope::Always => true,
+        ConditionScope::EarlierSpec => is_reconciling,
+        ConditionScope::TieredStorage => status.tiered_storage.is_some(),
+        ConditionScope::Backup => status.backup.is_some(),
+        ConditionScope::Restore => status.restore.is_some(),
+        ConditionScope::Pause => cluster.is_reconciliation_paused(),
+    };
+
+    status.conditions.retain(|condition| ConditionType::from_name(&condition.type_).is_none_or(applies));
 }

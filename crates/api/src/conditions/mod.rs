@@ -6,6 +6,10 @@
 //! stays `True`, and its `observedGeneration` stays at the last fully applied spec. `kubectl wait` checks
 //! that generation, so it keeps waiting. Helm and Flux ignore it, so `Reconciling` is `True` meanwhile.
 
+mod types;
+
+pub use types::{ConditionScope, ConditionType};
+
 use crate::reasons::{
     AS_EXPECTED, Reason,
     cluster::{BACKUP_EXISTS, BACKUP_UNCHECKED, READY, RESTORE_REFUSED},
@@ -20,67 +24,6 @@ pub const NOT_OBSERVED: i64 = -1;
 /// from the API server lacks one, and a new resource is recognized by its missing conditions.
 pub fn initial_status() -> serde_json::Value {
     serde_json::json!({"observedGeneration": NOT_OBSERVED})
-}
-
-/// The condition types that the operator reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ConditionType {
-    /// The resource is provisioned and available.
-    Ready,
-    /// The spec is still being applied. The next reconciliation may make further changes.
-    Progressing,
-    /// There is a problem that will not resolve by itself.
-    Degraded,
-    /// `Ready` is `True`, but for an earlier spec. The condition exists only meanwhile.
-    Reconciling,
-    /// Every broker has an advertised address on every listener.
-    ListenersReady,
-    /// The dynamic configuration is in effect on all brokers.
-    ConfigurationApplied,
-    /// All volumes exist, still have their data, and have the requested size.
-    VolumesReady,
-    /// No partition has a hanging transaction.
-    TransactionsEnding,
-    /// No topic has a single replica although there are several brokers.
-    TopicsReplicated,
-    /// The brokers can use the object store.
-    StoreReachable,
-    /// This cluster does not own the bucket prefix, so uploads and deletions are stopped.
-    StoreFenced,
-    /// The backup has a recent restore point.
-    BackupCurrent,
-    /// Expired objects are deleted, the clocks agree, and the brokers have enough memory for the backup.
-    BackupHealthy,
-    /// The last restore drill (a scheduled test restore) started, and found no missing or corrupt data.
-    DrillSucceeded,
-    /// The restored topics are served, and their download is not failing.
-    Restored,
-    /// The user has paused reconciliation. The condition exists only meanwhile.
-    ReconciliationPaused,
-}
-
-impl ConditionType {
-    /// The value of the condition's `type` field.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Ready => "Ready",
-            Self::Progressing => "Progressing",
-            Self::Degraded => "Degraded",
-            Self::Reconciling => "Reconciling",
-            Self::ListenersReady => "ListenersReady",
-            Self::ConfigurationApplied => "ConfigurationApplied",
-            Self::VolumesReady => "VolumesReady",
-            Self::TransactionsEnding => "TransactionsEnding",
-            Self::TopicsReplicated => "TopicsReplicated",
-            Self::StoreReachable => "StoreReachable",
-            Self::StoreFenced => "StoreFenced",
-            Self::BackupCurrent => "BackupCurrent",
-            Self::BackupHealthy => "BackupHealthy",
-            Self::DrillSucceeded => "DrillSucceeded",
-            Self::Restored => "Restored",
-            Self::ReconciliationPaused => "ReconciliationPaused",
-        }
-    }
 }
 
 /// The result of a reconciliation. It determines `Ready`, `Progressing` and `Degraded`.
@@ -301,16 +244,8 @@ pub fn is_ready_for_earlier_spec(conditions: &[Condition], generation: Option<i6
 }
 
 /// Whether the condition reports a problem or unfinished work. An unknown type is expected to be `True`.
-/// `Reconciling` does not count, because it only repeats `Progressing` or `Degraded`.
 pub fn is_abnormal(condition: &Condition) -> bool {
-    let negative = [
-        ConditionType::Degraded,
-        ConditionType::Progressing,
-        ConditionType::StoreFenced,
-        ConditionType::ReconciliationPaused,
-    ];
-    let normal =
-        if negative.iter().any(|type_| type_.as_str() == condition.type_) { "False" } else { "True" };
+    let normal = ConditionType::from_name(&condition.type_).map_or("True", ConditionType::normal_status);
     condition.status != normal
 }
 

@@ -323,6 +323,24 @@ impl AddressType {
     }
 }
 
+/// The fields of a [`Listener`] that decide who can reach it. Code that compares restrictions destructures
+/// this without `..`, so that a new field does not compile until it is handled there.
+#[derive(Clone, Copy, Debug)]
+pub struct ListenerExposure<'a> {
+    /// The listener's `type`.
+    pub type_: ListenerType,
+    /// The peers that the NetworkPolicy admits.
+    pub allow_from: &'a [Peer],
+    /// The Gateways that route to it.
+    pub parent_refs: &'a [ParentRef],
+    /// The class of its load balancers.
+    pub load_balancer_class: Option<&'a str>,
+    /// The CIDR ranges that its load balancers admit.
+    pub source_ranges: &'a [String],
+    /// The annotations of its Services.
+    pub annotations: &'a BTreeMap<String, String>,
+}
+
 impl Listener {
     /// A listener with only the required fields.
     pub fn new(name: String, port: i32, type_: ListenerType) -> Self {
@@ -385,6 +403,84 @@ impl Listener {
             tls: self.tls().then_some(true),
             authentication: self.authentication().cloned().map(StatedAuthentication::Required),
             ..self.clone()
+        }
+    }
+
+    /// A copy without the fields that affect only Services and policies, for the digest of a pod's settings.
+    ///
+    /// Setting a field that is kept counts as a request for a restart, which also starts a pending upgrade.
+    /// Some dynamically updated fields are kept, because the digests on existing StatefulSets include them. A
+    /// changed digest alone restarts no pod whose rendered template is unchanged.
+    #[must_use]
+    pub fn pod_relevant_fields(&self) -> Self {
+        // Without `..`, so that a new field does not compile until it is kept or left out.
+        let Self {
+            name,
+            port,
+            type_,
+            protocol,
+            tls,
+            certificate_secret,
+            authentication,
+            node_port,
+            advertised,
+            alternative_names: _,
+            hosts: _,
+            parent_refs: _,
+            preferred_address_types: _,
+            allow_from: _,
+            external_traffic_policy: _,
+            load_balancer_class: _,
+            load_balancer_source_ranges: _,
+            ip_family_policy: _,
+            ip_families: _,
+            metadata: _,
+        } = self.normalized();
+
+        Self {
+            protocol,
+            tls,
+            certificate_secret,
+            authentication,
+            node_port,
+            advertised: advertised.into_iter().filter_map(Advertised::pod_relevant_fields).collect(),
+            ..Self::new(name, port, type_)
+        }
+    }
+
+    /// The fields that decide who can reach the listener.
+    pub fn exposure(&self) -> ListenerExposure<'_> {
+        // Without `..`, so that a new restriction cannot go unnoticed.
+        let Self {
+            type_,
+            allow_from,
+            parent_refs,
+            load_balancer_class,
+            load_balancer_source_ranges,
+            metadata,
+            name: _,
+            port: _,
+            protocol: _,
+            tls: _,
+            certificate_secret: _,
+            authentication: _,
+            alternative_names: _,
+            hosts: _,
+            node_port: _,
+            preferred_address_types: _,
+            advertised: _,
+            external_traffic_policy: _,
+            ip_family_policy: _,
+            ip_families: _,
+        } = self;
+
+        ListenerExposure {
+            type_: *type_,
+            allow_from,
+            parent_refs,
+            load_balancer_class: load_balancer_class.as_deref(),
+            source_ranges: load_balancer_source_ranges,
+            annotations: &metadata.annotations,
         }
     }
 
@@ -492,6 +588,15 @@ pub struct Advertised {
     pub annotations: BTreeMap<String, String>,
 }
 
+impl Advertised {
+    /// `None` if the entry affects only the node's Service.
+    fn pod_relevant_fields(self) -> Option<Self> {
+        let Self { node, host, port, node_port, annotations: _ } = self;
+        let sets_address = host.is_some() || port.is_some() || node_port.is_some();
+        sets_address.then_some(Self { node, host, port, node_port, annotations: BTreeMap::new() })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -565,5 +670,29 @@ mod tests {
             typed.set_security(typed.tls(), typed.authentication().cloned());
             assert_eq!(json!(typed), manifest(type_, &after));
         }
+    }
+
+    /// A change of these bytes would start a pending upgrade in every cluster.
+    #[test]
+    fn the_input_of_the_pod_digest_is_stable() {
+        let kept = json!({
+            "tls": true, "certificateSecret": "own", "authentication": {"type": "tls"}, "nodePort": 30000,
+            "advertised": [{"node": 0, "host": "a.example"}, {"node": 1, "port": 1}, {"node": 2, "nodePort": 2}],
+        });
+        let left_out = json!({
+            "alternativeNames": ["b.example"], "hosts": {"bootstrap": "c.example", "broker": "d.example"},
+            "parentRefs": [{"name": "edge"}], "preferredAddressTypes": ["Hostname"],
+            "allowFrom": [{"ipBlock": {"cidr": "10.0.0.0/8"}}], "externalTrafficPolicy": "Local",
+            "loadBalancerClass": "a", "loadBalancerSourceRanges": ["10.0.0.0/8"],
+            "ipFamilyPolicy": "SingleStack", "ipFamilies": ["IPv6"], "metadata": {"labels": {"a": "b"}},
+        });
+
+        let mut full = manifest("nodeport", &kept);
+        full.as_object_mut().unwrap().extend(left_out.as_object().unwrap().clone());
+        full["advertised"][0]["annotations"] = json!({"a": "b"});
+        full["advertised"].as_array_mut().unwrap().push(json!({"node": 3, "annotations": {"a": "b"}}));
+
+        let listener: Listener = serde_json::from_value(full).unwrap();
+        assert_eq!(json!(listener.pod_relevant_fields()), manifest("nodeport", &kept));
     }
 }

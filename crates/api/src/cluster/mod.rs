@@ -18,8 +18,8 @@ pub use backup::{
 };
 pub use gateway::{ListenerHosts, ParentRef};
 pub use listener::{
-    AddressType, Advertised, ExternalTrafficPolicy, IpFamily, IpFamilyPolicy, Listener, ListenerType,
-    Protocol, state_listener_security,
+    AddressType, Advertised, ExternalTrafficPolicy, IpFamily, IpFamilyPolicy, Listener, ListenerExposure,
+    ListenerType, Protocol, state_listener_security,
 };
 pub use pool::{AutoGrow, NodePool, Role, Storage, StorageType, Volume};
 pub use rack::{ClientRacksSpec, Rack, TopologyKey};

@@ -10,7 +10,6 @@ use crate::digest::digest;
 use ottla_api::{
     KafkaCluster,
     cluster::{Listener, NodePool},
-    pods::Metadata,
 };
 use std::collections::BTreeMap;
 
@@ -34,7 +33,7 @@ pub fn digest_of(
     let spec = &cluster.spec;
     let mut parts = vec![
         serde_json::json!([pool]),
-        serde_json::json!(spec.listeners.iter().map(pod_relevant_fields).collect::<Vec<_>>()),
+        serde_json::json!(spec.listeners.iter().map(Listener::pod_relevant_fields).collect::<Vec<_>>()),
         serde_json::json!(configuration::static_part(&spec.config)),
         serde_json::json!(spec.image),
         serde_json::json!(restart),
@@ -62,25 +61,4 @@ pub fn digest_of(
     parts.extend((!node_config.is_empty()).then(|| serde_json::json!({ "config": node_config })));
 
     digest(&serde_json::Value::Array(parts))
-}
-
-/// Clears the listener fields that affect only Services and policies. Some dynamically updated fields remain,
-/// to keep the digest equal to that of older releases, which restarted brokers for them. A changed digest
-/// alone restarts no pod whose rendered template is unchanged.
-fn pod_relevant_fields(listener: &Listener) -> Listener {
-    let mut stripped = listener.normalized();
-    stripped.advertised.iter_mut().for_each(|a| a.annotations.clear());
-    stripped.advertised.retain(|a| a.host.is_some() || a.port.is_some() || a.node_port.is_some());
-    stripped.alternative_names.clear();
-    stripped.hosts = None;
-    stripped.parent_refs = Vec::new();
-    stripped.load_balancer_class = None;
-    stripped.load_balancer_source_ranges.clear();
-    stripped.ip_family_policy = None;
-    stripped.ip_families.clear();
-    stripped.metadata = Metadata::default();
-    stripped.allow_from.clear();
-    stripped.preferred_address_types.clear();
-    stripped.external_traffic_policy = None;
-    stripped
 }

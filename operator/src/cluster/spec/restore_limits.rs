@@ -3,7 +3,7 @@
 
 use super::{ValidatedCluster, configuration, protections};
 use ottla_api::{
-    cluster::{EnforcementMode, Listener, ListenerType},
+    cluster::{EnforcementMode, Listener, ListenerExposure, ListenerType},
     network::NetworkPolicies,
 };
 use ottla_backup::protections::{Limits, ListenerLimits, Protections};
@@ -83,21 +83,29 @@ fn client_limits(cluster: &ValidatedCluster, listener: &Listener) -> Limits {
 }
 
 fn external_limits(listener: &Listener) -> Option<Limits> {
-    if !listener.type_.is_external() {
+    // `allow_from` also limits the clients inside Kubernetes, so it is among the `client_limits`.
+    let ListenerExposure {
+        type_,
+        parent_refs,
+        load_balancer_class,
+        source_ranges,
+        annotations,
+        allow_from: _,
+    } = listener.exposure();
+    if !type_.is_external() {
         return None;
     }
 
     let mut limits = Limits::default();
-    limits.allow_only("type", [listener.type_.as_str().to_owned()]);
-    allow_listed(&mut limits, "parentRefs", &listener.parent_refs);
-    if listener.type_ == ListenerType::Loadbalancer {
-        let ranges =
-            listener.load_balancer_source_ranges.iter().map(|range| ottla_api::network::masked(range));
+    limits.allow_only("type", [type_.as_str().to_owned()]);
+    allow_listed(&mut limits, "parentRefs", parent_refs);
+    if type_ == ListenerType::Loadbalancer {
+        let ranges = source_ranges.iter().map(|range| ottla_api::network::masked(range));
         allow_listed(&mut limits, "loadBalancerSourceRanges", ranges);
-        allow_listed(&mut limits, "loadBalancerClass", &listener.load_balancer_class);
+        allow_listed(&mut limits, "loadBalancerClass", load_balancer_class);
 
         // This is how cloud providers keep a load balancer off the internet.
-        for (key, value) in &listener.metadata.annotations {
+        for (key, value) in annotations {
             let says_internal = format!("{key} {value}").to_lowercase().contains("internal");
             if says_internal && value != "false" {
                 limits.require(&format!("the annotation {key}: {value}"));

@@ -5,7 +5,7 @@ use crate::cluster::spec::protections;
 use ipnet::IpNet;
 use ottla_api::{
     KafkaCluster,
-    cluster::{EnforcementMode, Listener, ListenerType, Target},
+    cluster::{EnforcementMode, Listener, ListenerExposure, ListenerType, Target},
     network::Peer,
 };
 use ottla_client::admin::MissingSecurity;
@@ -75,12 +75,21 @@ fn is_loaded_by_all_nodes(resource: &KafkaCluster) -> bool {
 
 /// Whether the listener gets an external type, or loses all of its `allowFrom` or source ranges.
 fn lifts_restriction(before: &RecordedListener, listener: &Listener) -> bool {
-    let old = &before.listener;
-    let is_newly_external = listener.type_.is_external() && (before.is_closed || listener.type_ != old.type_);
-    let lifts_allow_from = listener.allow_from.is_empty() && !old.allow_from.is_empty();
-    let lifts_source_ranges = listener.type_ == ListenerType::Loadbalancer
-        && listener.load_balancer_source_ranges.is_empty()
-        && !old.load_balancer_source_ranges.is_empty();
+    // A field that counts here also belongs in `adds_source` and `with_previous_exposure`.
+    let ListenerExposure {
+        type_,
+        allow_from,
+        source_ranges,
+        parent_refs: _,
+        load_balancer_class: _,
+        annotations: _,
+    } = listener.exposure();
+    let old = before.listener.exposure();
+
+    let is_newly_external = type_.is_external() && (before.is_closed || type_ != old.type_);
+    let lifts_allow_from = allow_from.is_empty() && !old.allow_from.is_empty();
+    let lifts_source_ranges =
+        type_ == ListenerType::Loadbalancer && source_ranges.is_empty() && !old.source_ranges.is_empty();
     is_newly_external || lifts_allow_from || lifts_source_ranges
 }
 

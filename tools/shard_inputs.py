@@ -41,7 +41,12 @@ UNREAD = {
 
 # Exceptions to UNREAD, by suite. A suite also reads its own directory.
 READ = {
-    "rust": ["docs/operations/conditions.md", "tests/web_ui/responses.jsonl"],
+    "rust": [
+        "docs/operations/conditions.md",
+        "docs/reference/broker-properties.md",
+        "docs/reference/object-store-properties.md",
+        "tests/web_ui/responses.jsonl",
+    ],
     "blackbox": ["charts/ottla/files/dashboards/cluster.yaml", "docs/operations/connect-workers.md"],
     "cluster": ["docs/operations/import.md", "docs/operations/mirrormaker.md"],
     "soak": ["tests/e2e/*"],

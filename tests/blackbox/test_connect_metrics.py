@@ -1,6 +1,7 @@
 """The operator's exporter and rules give Kafka Connect workers the metrics that the manual and the dashboard name."""
 
 import hashlib
+import json
 import re
 import urllib.request
 from pathlib import Path
@@ -14,7 +15,7 @@ from test_connect import Worker, append
 pytestmark = pytest.mark.full
 
 ROOT = Path(__file__).resolve().parents[2]
-EXPORTER_SOURCE = ROOT / "crates/connect/src/workers/metrics.rs"
+EXPORTER = json.loads((ROOT / "tests/connect-defaults.json").read_text())["exporter"]
 EXPORTER_CONFIG = ROOT / "crates/connect/src/workers/metrics.yaml"
 METRIC = r"\b(?:kafka_connect|debezium)_\w+"
 
@@ -23,8 +24,8 @@ METRIC = r"\b(?:kafka_connect|debezium)_\w+"
 def scrape(monkeypatch):
     """Gives the next JVM the exporter. Returns a function that reads its series."""
     (jar,) = (apache.PEERS / "exporter").glob("*.jar")
-    pinned = EXPORTER_SOURCE.read_text()
-    assert f'/{jar.name}"' in pinned and f"sha256:{hashlib.sha256(jar.read_bytes()).hexdigest()}" in pinned
+    assert EXPORTER["url"].endswith(f"/{jar.name}")
+    assert EXPORTER["checksum"] == f"sha256:{hashlib.sha256(jar.read_bytes()).hexdigest()}"
 
     address = f"127.0.0.1:{nodes.free_port()}"
     monkeypatch.setenv("JAVA_TOOL_OPTIONS", f"-javaagent:{jar}={address}:{EXPORTER_CONFIG}")

@@ -6,8 +6,8 @@ from repository import SourceError
 
 pytestmark = pytest.mark.fast
 
-PARSER = 'const HARMLESS: &[&str] = &["chunk.size"];\nconst KEY: &str = "storage.key";\nproperties.secret(KEY)?;\n'
-ROW = '"storage.key" = ["none", "The key"]\n'
+PARSER = 'properties.secret("storage.proxy.password")?;\n'
+ROW = '"storage.proxy.password" = ["none", "The password"]\n'
 
 
 def files(parser, table):
@@ -16,7 +16,7 @@ def files(parser, table):
 
 def test_the_page_shows_which_properties_accept_a_file_and_which_are_ignored(repository):
     [page] = store_properties.reference(repository(files(PARSER, ROW))).values()
-    assert "| `storage.key` | none | yes | The key |" in page
+    assert "| `storage.proxy.password` | none | yes | The password |" in page
     assert "- `chunk.size`" in page
 
 

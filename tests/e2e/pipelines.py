@@ -37,7 +37,8 @@ group.initial.rebalance.delay.ms=0
 """
 # The profile of tests/apache/images.xml that stands in for each image.
 PROFILES = {"apache/kafka:4.4.0": "connect", "apache/kafka:4.3.2": "connect-for-iceberg"}
-DEFAULT_IMAGE = re.search(r'DEFAULT_IMAGE: &str = "(.+)"', (kube.ROOT / "crates/api/src/connect/mod.rs").read_text())[1]
+DEFAULTS = json.loads((kube.ROOT / "tests/connect-defaults.json").read_text())
+DEFAULT_IMAGE = DEFAULTS["image"]
 
 
 def worker_image(image: str = DEFAULT_IMAGE) -> str:

@@ -110,11 +110,6 @@ def test_a_tolerant_source_drops_no_record_unnoticed(owner):
     assert_deleted_connectors_wait_for_their_resources(owner, objects, application)
 
 
-def default_exporter():
-    source = (kube.ROOT / "crates/connect/src/workers/metrics.rs").read_text()
-    return {field: re.search(rf'const {field.upper()}: &str =\s*"(.+)"', source)[1] for field in ("url", "checksum")}
-
-
 def assert_metrics_count_the_records(owner):
     def are_counted():
         with owner.forwarding(WORKER, 9404) as address:
@@ -181,7 +176,7 @@ def test_workers_with_plugins_are_monitored_and_operated(owner, tmp_path):
     del connect["spec"]["config"]["plugin.path"]
     connect["spec"] |= {
         "plugins": [downloaded, {"name": "file", "image": image, "copyFrom": "/plugin"}],
-        "metrics": {"enabled": True, "exporter": default_exporter()},
+        "metrics": {"enabled": True, "exporter": pipelines.DEFAULTS["exporter"]},
         "loggers": {"org.apache.kafka.connect.file": "DEBUG"},
     }
     plugin_server.serve(owner, connect)

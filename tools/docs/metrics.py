@@ -14,6 +14,7 @@ from repository import Repository, SourceError
 
 TABLE = "tools/docs/metrics.toml"
 OPERATOR_SOURCES = ("operator/", "crates/connect/")
+OPERATOR_PREFIX = "ottla_operator_"  # its registry adds this to each name
 INTRODUCTION = """
 Brokers, controllers and the operator serve Prometheus metrics over HTTP at `/metrics`. Kafka nodes use port 9404 (`ottla.http.listener`),
 and the operator uses port 8080. The [import agent](../operations/import.md#monitor-the-agent) serves its own. There is no JMX, and you need no JMX exporter or Kafka exporter.
@@ -73,10 +74,9 @@ def declared(file: str, source: str, registry_prefix: str) -> Iterator[tuple[str
 
 def extract(repository: Repository) -> dict[str, str]:
     found: dict[str, str] = {}
-    [operator] = repository.rust_strings("operator/", r"Registry::with_prefix\((.*?)\)")
     for file, text in repository.rust("broker/", "crates/", "operator/").items():
         if "prometheus_client" in text or re.search(rf'"{FULL_NAME}",\s*{HELP}', text):
-            found.update(declared(file, text, f"{operator}_" if file.startswith(OPERATOR_SOURCES) else ""))
+            found.update(declared(file, text, OPERATOR_PREFIX if file.startswith(OPERATOR_SOURCES) else ""))
     return found
 
 

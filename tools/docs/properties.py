@@ -60,6 +60,19 @@ Other `rlmm.config.*` properties are ignored.
 | `rlmm.config.remote.log.metadata.topic.retention.ms` | `-1` | Retention of that topic; -1 is unlimited. It must exceed the retention of every tiered topic. |
 """
 PREFIX_ONLY = ("sasl.jaas.config", "sasl.server.callback.handler.class")
+# Tests in crates/config compare the page with the code that these two lists describe.
+STATIC = ("listeners", "listener.security.protocol.map")  # dynamic in Kafka
+BUILT_IN_ONLY = (
+    "principal.builder.class",
+    "sasl.client.callback.handler.class",
+    "sasl.login.callback.handler.class",
+    "sasl.login.class",
+    "sasl.oauthbearer.jwt.validator.class",
+    "security.providers",
+    "ssl.engine.factory.class",
+    "ssl.provider",
+    "ssl.trustmanager.algorithm",
+)
 IGNORED = "These properties are not supported and have no effect. Valid values are accepted unless Status says otherwise."
 # Checks in crates/config that reject some valid values of a property that has no effect.
 RESTRICTED = {
@@ -123,12 +136,12 @@ def allowed(valid: str) -> str:
     return texts[kind]
 
 
-def update_mode(it: Property, static: list[str]) -> str:
+def update_mode(it: Property) -> str:
     if it.visibility == "dynamic-only":
         return "dynamic only"
     return (
         "static"
-        if it.name in static
+        if it.name in STATIC
         else {"read-only": "static", "cluster-wide": "dynamic", "per-broker": "dynamic, per broker"}[it.mode]
     )
 
@@ -163,13 +176,10 @@ def check_own_properties(repository: Repository, properties: list[Property]) -> 
 
 
 def broker_page(repository: Repository, properties: list[Property]) -> str:
-    static = repository.rust_strings(SOURCE, r"pub fn is_dynamic\(.*?!matches!\(key\.name,(.*?)\)")
-    security = tuple(repository.rust_strings(SOURCE, r"fn base_key\(.*?let families = \[(.*?)\]"))
-    harmless = tuple(repository.rust_strings(SOURCE, r"const HARMLESS: [^=]*= \[(.*?)\]"))
-    modes = {it.name: update_mode(it, static) for it in properties}
+    modes = {it.name: update_mode(it) for it in properties}
     used = [it for it in properties if it.description]
     unused = [it for it in properties if not it.description and it.name not in PREFIX_ONLY]
-    rejected = [it for it in unused if it.name.startswith(security) and not it.name.startswith(harmless)]
+    rejected = [it for it in unused if it.name in BUILT_IN_ONLY]
     return generated(
         "Broker properties",
         SOURCE,

@@ -11,7 +11,6 @@ from typing import Any
 import yaml  # type: ignore[import-untyped]
 
 ROOT = Path(__file__).resolve().parents[2]
-STRING = r'"((?:[^"\\\n]|\\.)*)"'  # a Rust string literal on one line
 
 TEST_FILE = re.compile(r"(^|[/_])(tests?|testkit|simulation|fixtures)(/|\.rs$)")
 TEST_DECLARATION = re.compile(r"^#\[cfg\(test\)\]\n(?:#\[.*\n)*(?:pub\S* )?mod (\w+);", re.M)
@@ -56,13 +55,6 @@ class Repository:
         )
         shipped = {name: TEST_MODULE.sub("", text) for name, text in texts.items() if not name.startswith(of_tests)}
         return {name: re.sub(r"^ *//.*", "", text, flags=re.M) for name, text in shipped.items()}
-
-    def rust_strings(self, directory: str, pattern: str) -> list[str]:
-        """The string literals in the first group of `pattern`, which must match exactly once in the directory."""
-        found = [match[1] for text in self.rust(directory).values() for match in re.finditer(pattern, text, re.S)]
-        if len(found) != 1:
-            raise SourceError(f"{directory}: expected one match of {pattern}, found {len(found)}. Update tools/docs.")
-        return re.findall(STRING, found[0])
 
 
 def _check_keys(node: Any) -> None:

@@ -11,6 +11,32 @@ TABLE = "tools/docs/store_properties.toml"
 NAME = r"(?:storage|key)\.[a-z0-9.]*[a-z0-9]"
 IDENTITY_PREFIX = "storage.workload.identity."
 
+# Tests in crates/store compare the page with the parser that these two lists describe.
+WITH_FILES = (
+    "storage.proxy.username",
+    "storage.proxy.password",
+    "storage.aws.access.key.id",
+    "storage.aws.secret.access.key",
+    "storage.aws.session.token",
+    "storage.azure.account.key",
+    "storage.azure.sas.token",
+)
+HARMLESS = (
+    "chunk.size",
+    "compression.heuristic.enabled",
+    "fetch.chunk.cache.",
+    "fetch.indexes.cache.",
+    "fetch.manifest.cache.",
+    "metrics.",
+    "storage.azure.upload.block.size",
+    "storage.gcs.resumable.upload.chunk.size",
+    "storage.overwrite.enabled",
+    "storage.s3.legacy.md5.plugin.enabled",
+    "storage.s3.multipart.upload.part.size",
+    "broker.id",
+    "cluster.id",
+)
+
 INTRODUCTION = """
 These broker properties configure an [object store](../operations/object-stores.md). Add a prefix to each name:
 `rsm.config.` for tiered storage, `ottla.backup.store.` for a backup, or `ottla.restore.store.` for the source of a restore.
@@ -108,16 +134,6 @@ Unfinished files are in subdirectories named `.ottla-staging`. Deleting an objec
 """
 
 
-def names_with_files(repository: Repository) -> set[str]:
-    """The properties that the parser reads with `secret`, which also accepts the suffix `.file`."""
-    found = set()
-    for text in repository.rust(SOURCE).values():
-        constants = dict(re.findall(r'const (\w+): &str = "([^"]*)"', text))
-        for literal, constant in re.findall(r'\.secret\((?:"([^"]*)"|([A-Z_]+))\)', text):
-            found.add(literal or constants[constant])
-    return found
-
-
 def check_names(repository: Repository, described: set[str], page: str) -> None:
     parsed = {name for text in repository.rust(SOURCE).values() for name in re.findall(f'"({NAME})"', text)}
     if unknown := sorted(described - parsed):
@@ -130,9 +146,7 @@ def check_names(repository: Repository, described: set[str], page: str) -> None:
 
 def reference(repository: Repository) -> dict[str, str]:
     described: dict[str, list[str]] = tomllib.loads(repository.read(TABLE))
-    with_files = names_with_files(repository)
-    rows = ([code(name), default, "yes" if name in with_files else "", text] for name, (default, text) in described.items())
-    ignored = repository.rust_strings(SOURCE, r"const HARMLESS: [^=]*= &\[(.*?)\]")
+    rows = ([code(name), default, "yes" if name in WITH_FILES else "", text] for name, (default, text) in described.items())
 
     page = generated(
         "Object store properties",
@@ -145,7 +159,7 @@ def reference(repository: Repository) -> dict[str, str]:
         IDENTITY,
         "## Differences from Aiven's plugin",
         AIVEN,
-        "\n".join(f"- {code(name)}" for name in ignored),
+        "\n".join(f"- {code(name)}" for name in HARMLESS),
         BEHAVIOR,
     )
     check_names(repository, set(described), page)

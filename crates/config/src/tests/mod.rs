@@ -6,6 +6,7 @@ mod files;
 mod kafka_validation;
 mod key_coverage;
 mod layering;
+mod reference_page;
 mod safe_defaults;
 mod topic_configs;
 

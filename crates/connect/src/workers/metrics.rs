@@ -17,3 +17,18 @@ pub fn exporter(spec: &KafkaConnectSpec) -> Option<Plugin> {
     let file = PluginFile { type_: Some(FileType::Jar), ..spec.metrics.exporter.clone().unwrap_or(default) };
     spec.metrics.enabled.then(|| Plugin { name: EXPORTER.to_owned(), files: vec![file], ..Plugin::default() })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ottla_api::connect::DEFAULT_IMAGE;
+    use serde_json::{Value, json};
+
+    const DEFAULTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/connect-defaults.json");
+
+    #[test]
+    fn the_python_tests_use_the_default_image_and_exporter() {
+        let defaults: Value = serde_json::from_str(&std::fs::read_to_string(DEFAULTS).unwrap()).unwrap();
+        assert_eq!(defaults, json!({"image": DEFAULT_IMAGE, "exporter": {"url": URL, "checksum": CHECKSUM}}));
+    }
+}

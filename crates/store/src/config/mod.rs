@@ -6,7 +6,7 @@ pub(crate) mod identity;
 mod properties;
 pub(crate) mod proxy;
 pub(crate) mod s3;
-mod unsupported;
+pub(crate) mod unsupported;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -3,7 +3,7 @@
 use super::{Properties, StoreConfigError, invalid};
 
 /// Aiven's properties that affect neither stored data nor security. A final dot marks a prefix.
-const HARMLESS: &[&str] = &[
+pub(crate) const HARMLESS: &[&str] = &[
     "chunk.size",
     "compression.heuristic.enabled",
     "fetch.chunk.cache.",

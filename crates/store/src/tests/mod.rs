@@ -11,6 +11,7 @@ mod listing;
 mod mock;
 mod network;
 mod policies;
+mod reference_page;
 mod uploads;
 
 use std::fmt::Debug;

@@ -20,7 +20,9 @@ use serde::{Deserialize, Serialize};
         .message("spec.adoption: listener names and the list of nodes cannot be changed"),
 )]
 pub struct Adoption {
-    /// How far the adoption is. The CRD shows the description of the enum.
+    /// How far the adoption is. While `migrating`, a rollback is possible, and the operator only starts and
+    /// stops nodes as their `state` requires. From `committing` on it manages the cluster. `committed`
+    /// removes what only old nodes needed.
     pub phase: AdoptionPhase,
 
     /// Kafka's name of the controller listener.
@@ -51,11 +53,10 @@ pub struct Adoption {
     pub nodes: Vec<AdoptedNode>,
 }
 
-/// While `migrating`, a rollback is possible, and the operator only starts and stops nodes as their `state`
-/// requires. From `committing` on it manages the cluster. `committed` removes what only old nodes needed.
+/// How far an adoption is. [`Adoption::phase`] describes the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs, reason = "documented on the enum")]
+#[allow(missing_docs, reason = "documented on the field")]
 pub enum AdoptionPhase {
     Migrating,
     Committing,
@@ -78,7 +79,9 @@ pub struct AdoptedNode {
     #[schemars(length(max = 63))]
     pub pool: String,
 
-    /// Which side runs the node. The CRD shows the description of the enum.
+    /// Which side runs the node. `source`: the old pod runs. `preparing`: the old DNS name also leads to the
+    /// new Service. `adopting`: the new pod starts once the old one is gone. `adopted`: it is in sync.
+    /// `returning`: it stops.
     pub state: AdoptedNodeState,
 
     /// Name of the old pod. `HOSTNAME.SUBDOMAIN.NAMESPACE.svc` keeps leading to the node.
@@ -110,11 +113,10 @@ pub struct AdoptedNode {
     pub volumes: Vec<AdoptedVolume>,
 }
 
-/// `source`: the old pod runs. `preparing`: the old DNS name also leads to the new Service. `adopting`: the
-/// new pod starts once the old one is gone. `adopted`: it is in sync. `returning`: it stops.
+/// Which side runs a node. [`AdoptedNode::state`] describes the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-#[allow(missing_docs, reason = "documented on the enum")]
+#[allow(missing_docs, reason = "documented on the field")]
 pub enum AdoptedNodeState {
     Source,
     Preparing,

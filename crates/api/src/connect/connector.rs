@@ -62,7 +62,8 @@ pub struct KafkaConnectorSpec {
     #[schemars(range(min = 1, max = 1000))]
     pub tasks_max: Option<i32>,
 
-    /// The state to keep the connector in. The CRD shows the description of the enum.
+    /// The state to keep the connector in: `running`, `paused` to suspend the tasks, or `stopped` to remove
+    /// them and release their resources. All states keep the offsets. Default: `running`.
     #[serde(default)]
     pub state: TargetState,
 
@@ -91,8 +92,7 @@ pub struct KafkaConnectorSpec {
     pub client_prefixes: Vec<String>,
 }
 
-/// `running`, `paused` to suspend the tasks, or `stopped` to remove them and release their resources. All
-/// states keep the offsets. Default: `running`.
+/// The state to keep a connector in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[allow(missing_docs, reason = "the names are self-explanatory")]
@@ -131,7 +131,8 @@ pub struct KafkaConnectorStatus {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
 
-    /// State of the connector. The CRD shows the description of the enum.
+    /// State of the connector as reported by Kafka Connect. It is `Unknown` while the responsible worker is
+    /// not healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<RunState>,
 
@@ -193,7 +194,7 @@ pub struct DroppedRecords {
 pub struct TaskStatus {
     /// Task ID.
     pub id: i32,
-    /// State of the task. The CRD shows the description of the enum.
+    /// State of the task as reported by Kafka Connect. It is `Unknown` while its worker is not healthy.
     pub state: RunState,
     /// Name of the pod that runs the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -321,7 +321,7 @@ reasons! {
     /// `BackupCurrent` is `False`: the newest point is over a minute ahead of the operator's clock.
     POINT_IN_FUTURE = "PointInFuture"
         => "Synchronize the clocks of the Kubernetes nodes. See [Wrong \
-            clocks](disaster-recovery.md#wrong-clocks).";
+            clocks](continuous-backup.md#wrong-clocks).";
 
     /// `BackupCurrent` is `False`: a broker cannot read from the store, or sees another one.
     STORE_CHECK_FAILING = "StoreCheckFailing"
@@ -356,7 +356,7 @@ reasons! {
 
     /// `BackupHealthy` is `False`: the backup's index is about to outgrow a broker.
     BACKUP_MEMORY_LOW = "BackupMemoryLow"
-        => "Add [memory](disaster-recovery.md#memory), shorten the retention of large topics, or list them \
+        => "Add [memory](continuous-backup.md#memory), shorten the retention of large topics, or list them \
             in `spec.backup.excludeTopics`.";
 
     /// `DrillSucceeded` is `False`: Kubernetes rejects the drill's Job, or its pod has not started for 10

@@ -66,6 +66,12 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_logger_is_not_an_error() {
+        let expected = "ottla_broker::outbox=debug,ottla_log=warn".parse().unwrap();
+        assert_eq!(parse("ottla_broker.outbox=debug,ottla_log=warn"), (expected, vec![]));
+    }
+
+    #[test]
     fn an_invalid_entry_is_reported_and_the_others_apply() {
         let expected = ("ottla_log=debug".parse().unwrap(), vec!["warning", "ottla_quorum=loud"]);
         assert_eq!(parse("warning,ottla_log=debug,ottla_quorum=loud"), expected);

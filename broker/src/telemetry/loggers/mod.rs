@@ -2,9 +2,6 @@
 //!
 //! A logger is a crate or module path, with `.` in place of `::` for Kafka's tools. `root` covers all others.
 //! A logger without its own level inherits that of its parent.
-//!
-//! Logger names are public API, so a module that moves must still obey its former name: see `RENAMED` and
-//! `INHERITED`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +16,7 @@ pub const ROOT: &str = "root";
 /// The target of the audit log. Its level is fixed at startup, so that no request can turn it off.
 pub const AUDIT: &str = "ottla_audit";
 
-/// All other loggers, including former names.
+/// All other loggers.
 const LOGGERS: &[&str] = &[
     "ottla_broker",
     "ottla_broker.admin",
@@ -28,26 +25,18 @@ const LOGGERS: &[&str] = &[
     "ottla_broker.broker",
     "ottla_broker.cleaner",
     "ottla_broker.client_metrics",
-    "ottla_broker.controller",
     "ottla_broker.coordinator",
     "ottla_broker.fetch_session",
-    "ottla_broker.group",
     "ottla_broker.inter_broker_sender",
     "ottla_broker.net",
     "ottla_broker.node",
-    "ottla_broker.outbox",
     "ottla_broker.partition",
     "ottla_broker.quota",
     "ottla_broker.replication",
-    "ottla_broker.security",
-    "ottla_broker.share",
     "ottla_broker.share_leader",
-    "ottla_broker.sharing",
     "ottla_broker.storage",
     "ottla_broker.telemetry",
     "ottla_broker.tiering",
-    "ottla_broker.transaction",
-    "ottla_broker.transaction_links",
     "ottla_broker.transaction_rpc",
     "ottla_controller",
     "ottla_coordinators",
@@ -60,43 +49,8 @@ const LOGGERS: &[&str] = &[
     "ottla_security",
 ];
 
-/// The former and the current path of each module that has moved. A level that is set for the former path, or
-/// for a module below it, applies to the current path. Later rows take precedence.
-const RENAMED: &[(&str, &str)] = &[
-    ("ottla_broker::admin::questions", "ottla_broker::admin::handlers"),
-    ("ottla_broker::controller", "ottla_controller"),
-    ("ottla_broker::controller::witness", "ottla_controller::failure_detector"),
-    ("ottla_broker::coordinator::runtime", "ottla_coordinators::runtime"),
-    ("ottla_broker::group", "ottla_coordinators::group"),
-    ("ottla_broker::outbox", "ottla_broker::cluster_client::inter_broker_sender"),
-    ("ottla_broker::inter_broker_sender", "ottla_broker::cluster_client::inter_broker_sender"),
-    ("ottla_broker::partition::partitions", "ottla_broker::partition::replica_manager"),
-    (
-        "ottla_broker::partition::partitions::moving",
-        "ottla_broker::partition::replica_manager::alter_log_dirs",
-    ),
-    ("ottla_broker::security", "ottla_security"),
-    ("ottla_broker::security::authoriser", "ottla_security::authorizer"),
-    ("ottla_broker::share", "ottla_coordinators::share_state"),
-    ("ottla_broker::sharing", "ottla_broker::share_leader"),
-    ("ottla_broker::transaction", "ottla_coordinators::transaction"),
-    ("ottla_broker::transaction::ending", "ottla_coordinators::transaction::completion"),
-    ("ottla_broker::transaction_links", "ottla_broker::transaction_rpc"),
-    ("ottla_log::log::recall", "ottla_log::log::producer_recovery"),
-];
-
-/// A module, and a logger that used to cover it. The module inherits the level of that logger unless it has
-/// its own. Later rows take precedence.
-const INHERITED: &[(&str, &str)] = &[
-    ("ottla_controller", "ottla_broker"),
-    ("ottla_coordinators", "ottla_broker"),
-    ("ottla_security", "ottla_broker"),
-    ("ottla_broker::node", "ottla_broker::broker"),
-    ("ottla_broker::coordinator", "ottla_broker::group"),
-    ("ottla_coordinators::runtime", "ottla_broker::group"),
-    ("ottla_coordinators::runtime", "ottla_broker::coordinator"),
-    ("ottla_broker::transaction_rpc", "ottla_broker::transaction"),
-];
+/// The crates that follow the logger `ottla_broker`, unless they have their own level.
+const BROKER_CRATES: [&str; 3] = ["ottla_controller", "ottla_coordinators", "ottla_security"];
 
 /// `Targets` matches plain string prefixes, so a level for the first module would also apply to the second.
 const LOOKALIKES: (&str, &str) =
@@ -194,18 +148,14 @@ impl Levels {
         Targets::new().with_default(self.root).with_targets(self.all())
     }
 
-    /// The levels by current module path. A level set under the current name wins over a former name.
+    /// The levels by module path.
     fn all(&self) -> BTreeMap<String, LevelFilter> {
-        let inherited =
-            |(module, from): &(&str, &str)| Some(((*module).to_owned(), *self.explicit.get(*from)?));
-        let mut all = BTreeMap::new();
-        all.extend(INHERITED.iter().filter_map(inherited));
-
-        for (former, _) in RENAMED {
-            let levels = self.explicit.iter().filter(|(name, _)| strip_ancestor(name, former).is_some());
-            all.extend(levels.filter_map(|(name, level)| Some((renamed(name)?, *level))));
+        let mut all = self.explicit.clone();
+        if let Some(level) = self.explicit.get("ottla_broker") {
+            for name in BROKER_CRATES {
+                all.entry(name.to_owned()).or_insert(*level);
+            }
         }
-        all.extend(self.explicit.clone().into_iter().filter(|(name, _)| renamed(name).is_none()));
 
         if all.contains_key(LOOKALIKES.0) {
             all.insert(LOOKALIKES.1.to_owned(), self.nearest(&all, LOOKALIKES.1));
@@ -215,38 +165,28 @@ impl Levels {
 
     /// The level in `all` of a module or of its nearest ancestor.
     fn nearest(&self, all: &BTreeMap<String, LevelFilter>, module: &str) -> LevelFilter {
-        let ancestors = all.iter().filter(|(name, _)| strip_ancestor(module, name).is_some());
+        let ancestors = all.iter().filter(|(name, _)| is_within(module, name));
         ancestors.max_by_key(|(name, _)| name.len()).map_or(self.root, |(_, level)| *level)
     }
 
-    /// A logger reports the level that was set for its name, even if another name overrides it. Otherwise the
-    /// operator would keep setting it.
     fn level_name(&self, logger: &str) -> &'static str {
-        let target = target(logger);
-        let level = match self.explicit.get(&target) {
-            _ if logger == ROOT => self.root,
-            Some(level) => *level,
-            None => self.nearest(&self.all(), &renamed(&target).unwrap_or(target)),
-        };
+        let level = if logger == ROOT { self.root } else { self.nearest(&self.all(), &target(logger)) };
         LEVELS.iter().find(|(_, known)| *known == level).map_or("INFO", |(name, _)| name)
     }
 }
 
-/// The rest of the path of `module`, if it is `ancestor` or a module below it.
-fn strip_ancestor<'a>(module: &'a str, ancestor: &str) -> Option<&'a str> {
-    module.strip_prefix(ancestor).filter(|rest| rest.is_empty() || rest.starts_with("::"))
-}
-
-/// The current path of a module, if it has moved.
-fn renamed(module: &str) -> Option<String> {
-    let moves =
-        RENAMED.iter().filter_map(|(former, current)| Some((current, strip_ancestor(module, former)?)));
-    moves.min_by_key(|(_, rest)| rest.len()).map(|(current, rest)| format!("{current}{rest}"))
+/// Whether `module` is `ancestor` or a module below it.
+fn is_within(module: &str, ancestor: &str) -> bool {
+    module.strip_prefix(ancestor).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
 /// The module of a logger.
 pub(super) fn target(logger: &str) -> String {
-    logger.replace('.', "::")
+    let path = logger.replace('.', "::");
+    if path == "ottla_broker::inter_broker_sender" {
+        return "ottla_broker::cluster_client::inter_broker_sender".to_owned();
+    }
+    path
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Logger names and the inheritance of their levels.
 
-mod compatibility;
-
 use std::sync::Arc;
 
 use tracing::Level;
@@ -12,7 +10,7 @@ use super::*;
 fn every_module_is_a_logger() {
     // Modules that log nothing, or that run before logging is initialized.
     let silent = ["cli", "memory", "request", "signals"];
-    let modules = include_str!("../../../lib.rs").lines();
+    let modules = include_str!("../../lib.rs").lines();
     let modules = modules.filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
     for module in modules.filter(|module| !silent.contains(module)) {
         assert!(exists(&format!("ottla_broker.{module}")), "{module}");
@@ -45,16 +43,31 @@ fn levels_are_inherited_from_the_nearest_ancestor_and_applied() {
 }
 
 #[test]
-fn modules_that_have_moved_obey_their_former_name() {
+fn the_brokers_logger_covers_three_crates_that_have_no_level() {
     let loggers = Loggers::default();
-    let coordinator_level = |loggers: &Loggers| {
-        loggers.describe().into_iter().find(|(logger, _)| *logger == "ottla_broker.coordinator").unwrap().1
-    };
+    loggers.set([("ottla_broker".into(), level("DEBUG")), ("ottla_security".into(), level("WARN"))]);
 
-    loggers.set([("ottla_broker.group".into(), level("DEBUG"))]);
-    assert_eq!(coordinator_level(&loggers), "DEBUG");
-    assert!(loggers.targets().would_enable("ottla_broker::coordinator::task", &Level::DEBUG));
+    let is_debug = |module| loggers.targets().would_enable(module, &Level::DEBUG);
+    assert!(is_debug("ottla_controller::task") && is_debug("ottla_coordinators::group"));
+    assert!(!is_debug("ottla_security::authorizer") && !is_debug("ottla_log::log"));
+    assert!(loggers.describe().contains(&("ottla_coordinators.group", "DEBUG")));
+}
 
-    loggers.set([("ottla_broker.coordinator".into(), level("ERROR"))]);
-    assert_eq!(coordinator_level(&loggers), "ERROR");
+#[test]
+fn the_inter_broker_sender_has_its_own_logger() {
+    let loggers = Loggers::default();
+    loggers.set([("ottla_broker.inter_broker_sender".into(), level("DEBUG"))]);
+
+    let module = "ottla_broker::cluster_client::inter_broker_sender";
+    assert!(loggers.targets().would_enable(module, &Level::DEBUG));
+    assert!(loggers.describe().contains(&("ottla_broker.inter_broker_sender", "DEBUG")));
+}
+
+#[test]
+fn a_level_does_not_reach_a_module_with_a_longer_name() {
+    let loggers = Loggers::new(&"ottla_broker::partition::replica=debug".parse().unwrap(), Box::new(|_| ()));
+
+    let is_debug = |module| loggers.targets().would_enable(module, &Level::DEBUG);
+    assert!(is_debug("ottla_broker::partition::replica::commit"));
+    assert!(!is_debug("ottla_broker::partition::replica_manager"));
 }

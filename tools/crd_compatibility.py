@@ -20,6 +20,7 @@ import yaml  # type: ignore[import-untyped]
 ROOT = Path(__file__).resolve().parents[1]
 RELEASED = ROOT / "tests/released-crds"
 REVIEWED = RELEASED / "reviewed.toml"
+FIRST_CHECKED = "0.3.0"  # its schema accepts every object that an earlier release stored
 
 Constraints = dict[str, Any]
 Fields = dict[str, Constraints]  # by path, such as KafkaTopic/v1alpha1.spec.partitions
@@ -112,9 +113,10 @@ def problems(releases: dict[str, Fields], current: Fields, reviewed: set[str]) -
 
 
 def released_versions() -> list[str]:
-    """The versions in the changelog, except the one under development."""
+    """The versions in the changelog from FIRST_CHECKED on, except the one under development."""
     current = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    return [version for version in re.findall(r"^## (\d\S*)", (ROOT / "CHANGELOG.md").read_text(), re.M) if version != current]
+    newest_first = re.findall(r"^## (\d\S*)", (ROOT / "CHANGELOG.md").read_text(), re.M)
+    return [version for version in newest_first[: newest_first.index(FIRST_CHECKED) + 1] if version != current]
 
 
 def check() -> None:

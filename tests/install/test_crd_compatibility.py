@@ -88,7 +88,6 @@ def test_a_review_covers_only_its_change():
     "file, message",
     [
         ("crds/kafkausers.ottla.dev.yaml", "KafkaUser/v1alpha1.spec: removed"),
-        ("tests/released-crds/0.1.0.json", "no file for 0.1.0."),
         ("tests/released-crds/0.3.0.json", "no file for 0.3.0."),
     ],
 )

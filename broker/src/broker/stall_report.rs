@@ -22,8 +22,8 @@ pub(crate) struct StallReport {
 pub(crate) struct StallResponse {
     /// The version of the report in that heartbeat.
     pub(crate) report_version: u64,
-    /// The metadata offset that includes the resulting leader changes. `None` does not mean that there are
-    /// none: controllers of release 0.1.2 move leadership without confirming it.
+    /// The metadata offset that includes the resulting leader changes. `None` if the controller does not
+    /// confirm reports, as with Apache Kafka.
     pub(crate) confirmed_offset: Option<i64>,
 }
 

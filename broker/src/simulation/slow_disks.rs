@@ -35,7 +35,7 @@ pub(super) struct SlowDisks {
     new_leader_epochs: BTreeMap<(Uuid, TopicPartition), i32>,
     handovers: BTreeMap<Uuid, Handover>,
     barrier: Option<MetadataBarrier>,
-    /// Strips the handover confirmation from heartbeat responses, to emulate an older controller.
+    /// Strips the handover confirmation from heartbeat responses, to emulate a controller that sends none.
     drops_confirmations: bool,
 }
 

@@ -14,7 +14,7 @@ pub(super) enum ProbeResult {
     /// The cluster has no probe yet.
     NoProbe,
     Found(StoreProbe),
-    /// The store has only later claims. Brokers of earlier releases write those without replacing the probe.
+    /// The store has only later claims. Releases before 0.3.0 wrote those without replacing the probe.
     Expired(StoreProbe),
     /// This is another store, or it has lost its claims.
     Missing(StoreProbe),
@@ -128,7 +128,7 @@ impl TieredStorage {
         probe
     }
 
-    /// The brokers without a report that have a segment in this store: earlier releases, and Apache Kafka.
+    /// The brokers without a report that have a segment in this store, such as Apache Kafka's.
     async fn find_uploaders(&self) -> Vec<i32> {
         let mut brokers = registered_brokers(&self.environment.image());
         self.state

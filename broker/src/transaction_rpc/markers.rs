@@ -158,9 +158,9 @@ fn is_safe_if_delayed(marker: Marker) -> bool {
 /// Whether to stop waiting for the response of the broker `node`, although the request may still arrive.
 ///
 /// From transaction version 2 on, each transaction has its own epoch, so a leader rejects a late marker.
-/// Before that, only a [`MarkerToken`] keeps it from ending the next transaction, and Apache Kafka and
-/// earlier releases ignore the token. The coordinator therefore waits until the broker is fenced or shutting
-/// down, and other brokers lead all the partitions.
+/// Before that, only a [`MarkerToken`] keeps it from ending the next transaction, and Apache Kafka ignores
+/// the token. The coordinator therefore waits until the broker is fenced or shutting down, and other brokers
+/// lead all the partitions.
 fn can_abandon(image: &MetadataImage, node: i32, marker: Marker, partitions: &[(Str, i32)]) -> bool {
     if is_safe_if_delayed(marker) {
         return partitions.iter().any(|(topic, index)| leader(image, topic, *index) != Some(node));

@@ -124,7 +124,7 @@ async fn no_upload_finishes_in_the_empty_directory_under_a_lost_mount() {
     node.stop().await;
 }
 
-/// Leaves only the newest claim, under a later number, as brokers of an earlier release do over time.
+/// Leaves only the newest claim, under a later number, as releases before 0.3.0 did over time.
 fn expire_probe(store: &DirectoryBackend) {
     let directory = Path::new(&store.root).join("ottla-claims");
     let mut claims = files_in(&directory, "");

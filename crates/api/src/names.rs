@@ -169,7 +169,7 @@ pub const CLIENTS_CA_FILE: &str = "clients-ca.crt";
 pub const SECURITY_FILE: &str = "security.properties";
 /// In a node's Secret: the `--command-config` of the tools in its pod.
 pub const CLIENT_FILE: &str = "client.properties";
-/// Environment variable with the path of `SECURITY_FILE`. Earlier releases ignore it.
+/// Environment variable with the path of `SECURITY_FILE`.
 pub const SECURITY_PATH: &str = "KAFKA_OTTLA_SECURITY_CONFIG_PATH";
 /// In a Secret for clients: the Java trust store and its password.
 pub const TRUST_STORE_FILES: [&str; 2] = ["ca.p12", "ca.password"];

@@ -26,8 +26,8 @@ use crate::{ControllerError, ControllerResult, topics};
 
 /// The epoch of a quorum's first leader, if its first candidate won.
 const FIRST_EPOCH: i32 = 1;
-/// The maximum delay of a broker's controlled shutdown. Brokers from earlier releases stop after a minute
-/// even without the controller's approval.
+/// The maximum delay of a broker's controlled shutdown. By default, a broker stops after a minute even
+/// without the controller's approval.
 const MAX_SHUTDOWN_DELAY_MS: i64 = 45_000;
 
 /// A unit of work for the controller thread. It either responds itself, or returns a callback to run once its

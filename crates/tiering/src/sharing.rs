@@ -83,7 +83,7 @@ impl StoreReport {
         serde_json::from_slice(value).ok()
     }
 
-    /// Encodes a value of the claims topic. Earlier releases skip it.
+    /// Encodes a value of the claims topic.
     pub fn encode(&self) -> Bytes {
         serde_json::json!(self).to_string().into()
     }

@@ -11,7 +11,7 @@ pub(crate) const INDEX_COPIES: u64 = 5;
 /// An index of this size encodes to about three quarters of the maximum object size.
 const LARGE_INDEX_BYTES: u64 = 7 << 29;
 
-/// The probe responses by broker ID. Brokers of earlier releases send none.
+/// The probe responses by broker ID.
 #[derive(Default)]
 pub(super) struct BrokerProbes(pub(super) Vec<(i32, BrokerProbe)>);
 

@@ -25,7 +25,7 @@ pub(super) struct StoreChecks {
 #[derive(Debug, PartialEq, Eq)]
 enum CheckResult {
     Passed,
-    /// The broker runs an earlier release.
+    /// The broker does not know the request, as with Apache Kafka.
     Unsupported,
     /// One timeout or restart is not reported.
     Interrupted,
@@ -107,7 +107,7 @@ impl StoreChecks {
 
     pub(super) fn warning(&self) -> Option<String> {
         let (id, _) = self.brokers.iter().find(|(_, (_, result))| *result == CheckResult::Unsupported)?;
-        Some(format!("broker {id} cannot prove that it sees the same store until it is upgraded"))
+        Some(format!("broker {id} does not support the check that it sees the same store"))
     }
 }
 

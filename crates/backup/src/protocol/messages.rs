@@ -210,7 +210,7 @@ pub enum ProblemKind {
     PointsDamaged,
     /// A broker cannot read from the store, or sees another one than the coordinator.
     StoreCheckFailing,
-    /// A broker runs a release that cannot check the store.
+    /// A broker does not support the check of the store, as with Apache Kafka.
     StoreUnchecked,
     /// A replica still downloads from another cluster's backup.
     SourceInUse,

@@ -46,7 +46,7 @@ pub struct ClusterState {
     /// The producers whose transaction in `t-0` the coordinator has committed.
     pub committing: Vec<i64>,
     pub hook: Option<Hook>,
-    pub is_earlier_release: bool,
+    pub refuses_store_checks: bool,
     pub ignores_store_checks: bool,
     pub memory_bytes: Option<u64>,
     /// How long each of the next samples stalls after it has read the end offsets.
@@ -251,7 +251,7 @@ impl BackupCluster for FakeCluster {
                     async move { Ok(UploadRequest::respond(&upload(&self.repository, self, request).await)) },
                 )
             }
-            BackupRequest::CheckStore(_) if state.is_earlier_release => {
+            BackupRequest::CheckStore(_) if state.refuses_store_checks => {
                 Box::pin(ready(Ok(failure(BackupError::Refused("unknown request".to_owned())))))
             }
             BackupRequest::CheckStore(_) if state.ignores_store_checks => {

@@ -71,9 +71,9 @@ fn denied_reads_are_reported_with_the_first_point_and_stop_no_upload() {
 }
 
 #[test]
-fn a_broker_of_an_earlier_release_uploads_with_a_warning() {
+fn a_broker_that_does_not_support_the_check_causes_only_a_warning() {
     let mut backup = BackupFixture::new(1, settings());
-    backup.state().is_earlier_release = true;
+    backup.state().refuses_store_checks = true;
 
     backup.append_and_create_point("a");
 

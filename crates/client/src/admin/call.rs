@@ -151,7 +151,7 @@ impl AdminClient {
     /// Fetches the security settings in effect, and the violations seen in permissive mode.
     ///
     /// # Errors
-    /// The request fails. Older releases respond with 404.
+    /// The request fails.
     pub async fn access_report(&self) -> Result<AccessReport, AdminError> {
         self.request_json(Method::GET, ACCESS, Vec::new()).await
     }
@@ -159,7 +159,7 @@ impl AdminClient {
     /// Fetches a broker's traffic counters and late transactions.
     ///
     /// # Errors
-    /// The request fails. Older releases and controller-only nodes respond with 404.
+    /// The request fails. A node that lacks the endpoint, such as a dedicated controller, responds with 404.
     pub async fn activity(&self) -> Result<ActivityReport, AdminError> {
         self.request_json(Method::GET, ACTIVITY, Vec::new()).await
     }

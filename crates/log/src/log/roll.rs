@@ -90,7 +90,7 @@ impl Log {
         }
 
         // Recovery cannot tell a lost tail from a gap that the roll leaves, so it must be durable first.
-        // After a rollback, older releases accept every gap in a compacted log.
+        // Apache Kafka ignores the marker of an unflushed roll, and accepts every gap in a compacted log.
         let may_leave_gap = base > self.end || self.truncated_end == Some(self.end);
         if may_leave_gap || self.config.compact {
             self.force_flush(now)?;

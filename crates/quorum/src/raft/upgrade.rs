@@ -112,8 +112,7 @@ impl Raft {
         }
     }
 
-    /// The leader either accepted the report or runs an older release that does not support it. Both show
-    /// that it is alive.
+    /// The leader either accepted the report or does not support it. Both show that it is alive.
     pub(super) fn handle_update_voter_response(&mut self, error: ErrorCode, now: i64) {
         if error.is_error() && error != ErrorCode::UnsupportedVersion {
             return;

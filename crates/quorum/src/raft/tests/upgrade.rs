@@ -140,7 +140,7 @@ fn reports_sent(error: ErrorCode) -> Vec<Voter> {
 #[test]
 fn a_static_voter_reports_until_the_leader_acknowledges() {
     assert_eq!(reports_sent(ErrorCode::None), [voter(2)]);
-    assert_eq!(reports_sent(ErrorCode::UnsupportedVersion), [voter(2)], "an older release");
+    assert_eq!(reports_sent(ErrorCode::UnsupportedVersion), [voter(2)], "the leader does not support it");
     assert!(reports_sent(ErrorCode::RequestTimedOut).len() > 1, "retried");
 }
 

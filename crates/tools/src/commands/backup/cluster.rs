@@ -293,16 +293,10 @@ fn hold_lines(holds: &BTreeMap<String, TimestampMs>) -> Vec<String> {
         .collect()
 }
 
-/// The problems that make the status command fail, including checks that older brokers do not make
-/// themselves.
+/// The problems that make the status command fail.
 fn failures(status: &BackupStatus, now: TimestampMs) -> Vec<String> {
     let mut problems = status.problems.clone();
     problems.retain(|kind, _| !kind.is_warning());
-    if status.is_coordinator && status.newest_point.is_none() {
-        problems
-            .entry(ProblemKind::NoCompletePoint)
-            .or_insert_with(|| "there is no complete restore point yet".to_owned());
-    }
     // A single-broker cluster cannot detect its own clock skew.
     if let Some(message) = status.newest_point.and_then(|point| time::future_point_problem(point, now)) {
         problems.entry(ProblemKind::WrongClock).or_insert(message);
@@ -333,8 +327,11 @@ mod tests {
     fn status_fails_if_the_newest_restore_point_is_missing_or_in_the_future() {
         assert!(failures(&BackupStatus::default(), NOW).is_empty());
         assert!(failures(&coordinator(Some(NOW)), NOW).is_empty());
-        assert!(failures(&coordinator(None), NOW)[0].contains("no complete restore point"));
         assert!(failures(&coordinator(Some(TimestampMs(NOW.0 + 3_600_000))), NOW)[0].contains("future"));
+
+        let mut empty = coordinator(None);
+        empty.problems.insert(ProblemKind::NoCompletePoint, "no point".to_owned());
+        assert_eq!(failures(&empty, NOW), ["no point"]);
     }
 
     #[test]

@@ -222,14 +222,7 @@ async fn controllers(
     let client = context.writer.client();
     let mut clusters = Vec::new();
     let mut cluster_controllers = Vec::new();
-    let mut volume_markers = Vec::new();
     for scope in &scopes {
-        volume_markers.push(volumes::marks::run(
-            Arc::clone(context),
-            scope.clone(),
-            leadership.clone(),
-            stop.clone(),
-        ));
         let reconcile_all = stream::select(lease_acquisitions(leadership), context.kube_nodes.changes());
         let (store, run) =
             controller::run(Arc::clone(context), scope.as_deref(), reconcile_all, stop.clone());
@@ -277,13 +270,7 @@ async fn controllers(
             broker_stats::run(Arc::clone(context), stop.clone()),
             definition::run(Arc::clone(context), stop.clone()),
         ),
-        future::join5(
-            future::join_all(cluster_controllers),
-            topics,
-            disk_monitor,
-            future::join_all(volume_markers),
-            unwatched_reporter,
-        ),
+        future::join4(future::join_all(cluster_controllers), topics, disk_monitor, unwatched_reporter),
     )
     .await;
 }

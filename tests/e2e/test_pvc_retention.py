@@ -23,7 +23,7 @@ def remove(cluster):
     kube.until("pods gone", lambda: not kube.items("pods", f"ottla.dev/cluster={cluster}"))
 
 
-def as_of_an_older_release(claim):
+def remove_the_marks(claim):
     """With the label by which Argo CD takes it for part of an application, and without the marks by which tools leave it alone."""
     kube.kubectl("label", "pvc", claim, f"{INSTANCE}=kept")
     marks = [key for key in kube.get("pvc", claim)["metadata"]["annotations"] if key.split("/")[0] in TOOLS]
@@ -45,7 +45,7 @@ def test_retained_pvcs_are_reused_by_the_same_node():
     kube.inside(kube.bootstrap("kept"), "-P", "-t", "ledger", stdin="entry\n")
     (claim,) = claims("kept")
     assert is_left_alone(claim)
-    as_of_an_older_release(claim)
+    remove_the_marks(claim)
     kube.until("the claim is mended", lambda: is_left_alone(claim), 30)
     before = kube.get("kafkacluster", "kept")["status"]
     topic_id = kube.get("kafkatopic", "ledger")["status"]["topicId"]

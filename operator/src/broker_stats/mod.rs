@@ -1,7 +1,7 @@
 //! Polls brokers for traffic, consumer lag, late transactions and the state of their object stores, and
 //! caches these statistics in [`Context::clusters`]. The only write to a cluster sets the name of its backup.
 //!
-//! A broker of an earlier release lacks these endpoints, and is treated as having nothing to report.
+//! A node that lacks an endpoint, as during an upgrade, is treated as having nothing to report.
 
 mod backup;
 mod backup_name;
@@ -20,7 +20,7 @@ use ottla_api::{
     cluster::{BackupSpec, RestoreStatus, Role},
     names,
 };
-use ottla_client::admin::{ActivityReport, AdminClient, AdminError, LateTransaction, TieringReport};
+use ottla_client::admin::{ActivityReport, AdminClient, AdminError, LateTransaction};
 use rates::TrafficCounters;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -219,10 +219,7 @@ async fn poll_store(cluster: &PolledCluster, state: &mut PollState, context: &Co
         });
     }
 
-    let request = async |broker: AdminClient| match broker.tiering().await {
-        Err(AdminError::Refused { code: 404, .. }) => Ok(TieringReport::default()),
-        result => result,
-    };
+    let request = async |broker: AdminClient| broker.tiering().await;
     let (reports, is_complete) = query_brokers(cluster, context, request).await;
     let health = tiering::health(&reports, is_complete);
 

@@ -255,7 +255,7 @@ impl Admin {
     /// Expires a delegation token. Succeeds if the token does not exist.
     ///
     /// # Errors
-    /// The broker does not respond, or its release lets only the owner and the renewers do this.
+    /// The broker does not respond, or rejects the request.
     pub async fn expire_token(&self, token: &DelegationToken) -> Result<(), KafkaError> {
         let request = ExpireDelegationTokenRequest {
             hmac: token.hmac.clone(),

@@ -16,7 +16,7 @@ const DEFINITION_TIMEOUT: Duration = Duration::from_mins(2);
 const SET_NAME_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl Admin {
-    /// The backup status of the connected broker. It is empty for a broker of an earlier release.
+    /// The backup status of the connected broker. It is empty if the broker rejects the request.
     pub async fn backup_status(&self) -> Option<BackupStatus> {
         Some(
             StatusRequest::result_of(&self.send(&StatusRequest.into_kafka()).await.ok()?).unwrap_or_default(),

@@ -61,8 +61,8 @@ impl Identities {
         self.0.lock().remove(cluster);
     }
 
-    /// The security settings for connections to the cluster. Nodes of earlier releases are reached in
-    /// plaintext.
+    /// The security settings for connections to the cluster. Unless TLS is required, a node without it is
+    /// reached in plaintext.
     pub fn security(&self, cluster: &ClusterKey) -> ConnectionSecurity {
         let mut entries = self.0.lock();
         let entry = entries.entry(cluster.clone()).or_insert_with(|| self.new_entry(cluster));

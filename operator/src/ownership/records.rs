@@ -109,8 +109,8 @@ impl OwnerRecords {
         self.obsolete_names.extend(unused.cloned());
     }
 
-    /// Writes the changes, if there are any. A rejection is only logged, because the oldest supported brokers
-    /// have no group configs. The statuses of the resources then show the owners.
+    /// Writes the changes, if there are any. A rejection is only logged, because the statuses of the
+    /// resources then show the owners.
     ///
     /// # Errors
     /// Kafka does not respond.
@@ -122,7 +122,7 @@ impl OwnerRecords {
                 match result {
                     Err(error) if error.is_permanent() => tracing::warn!(
                         record = &*group, %error,
-                        "failed to record an owner in Kafka; delete the duplicate, or upgrade the brokers"
+                        "failed to record an owner in Kafka; delete the duplicate resource"
                     ),
                     result => result?,
                 }

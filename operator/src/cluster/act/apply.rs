@@ -10,7 +10,7 @@ use super::{
 use crate::{
     cluster::{
         build::{self, NodeWorkload, Workload, address::Addresses},
-        observe::{Observed, find_by_name, last_served, rollout_restart},
+        observe::{Observed, find_by_name, last_served},
         plan::restart,
         spec::{Node, ValidatedCluster},
     },
@@ -257,26 +257,6 @@ pub async fn nodes(
 
     for node in others.into_iter().filter(|n| !plan.repair.contains_key(&n.id)) {
         refusals.tolerate(record_last_ready(namespace, node, observed, context).await, Dependents::None)?;
-        refusals
-            .tolerate(record_ignored_restart(namespace, node, observed, context).await, Dependents::None)?;
-    }
-    Ok(())
-}
-
-/// Makes a StatefulSet of an older release accept `kubectl rollout restart` while its upgrade is pending.
-async fn record_ignored_restart(
-    namespace: &str,
-    node: &NodeWorkload,
-    observed: &Observed,
-    context: &Context,
-) -> Result<(), WriteError> {
-    let name = node.stateful_set.name_any();
-    if let Some(set) = find_by_name(&observed.stateful_sets, &name)
-        && !set.annotations().contains_key(names::IGNORED_RESTART)
-    {
-        let value = rollout_restart::ignored_value(set);
-        let patch = json!({"metadata": {"annotations": {names::IGNORED_RESTART: value}}});
-        context.writer.patch::<StatefulSet>(namespace, &name, &patch).await?;
     }
     Ok(())
 }

@@ -132,8 +132,7 @@ fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Optio
     Some(template)
 }
 
-/// Adds the directory in which the drill starts a broker. Its path is passed as an environment variable,
-/// because earlier releases would reject an unknown flag.
+/// Adds the directory in which the drill starts a broker.
 fn add_scratch_directory(pod: &mut PodSpec) {
     pod.volumes.get_or_insert_default().push(Volume {
         name: SCRATCH_VOLUME.to_owned(),

@@ -30,7 +30,7 @@ pub(super) fn of_broker(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> 
     });
 
     // Half of the grace period is for waiting while other nodes still need this broker, and half for closing
-    // its logs. It is set through a variable, which releases without this property ignore.
+    // its logs.
     let is_configured = configuration::all_properties(cluster, node).contains_key("ottla.stop.patience.ms");
     let shutdown_delay = (node.is_broker() && !is_configured).then(|| EnvVar {
         name: names::SHUTDOWN_DELAY_TIMEOUT.to_owned(),
@@ -54,7 +54,7 @@ pub(super) fn of_broker(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> 
 }
 
 /// Tells the broker where to find its rack if the pod lacks the topology label. The variables are not part of
-/// the digest, so that they restart no pod. Brokers before 0.3.0 ignore them.
+/// the digest, so that they restart no pod.
 pub(super) fn add_rack_file(template: &mut PodTemplateSpec, key: TopologyKey) {
     let mut containers = template.spec.iter_mut().flat_map(|spec| &mut spec.containers);
     let Some(broker) = containers.find(|container| container.name == names::BROKER_CONTAINER) else { return };
@@ -68,7 +68,7 @@ pub(super) fn add_rack_file(template: &mut PodTemplateSpec, key: TopologyKey) {
     broker.env.get_or_insert_default().extend([path, host]);
 }
 
-/// Removes the variable that repeats the property `listeners`, and that pods of earlier releases lack.
+/// Removes the variable that repeats the property `listeners`, and that pods of release 0.3.0 lack.
 pub fn remove_listeners_variable(template: &mut PodTemplateSpec) {
     let containers = template.spec.iter_mut().flat_map(|spec| &mut spec.containers);
     for broker in containers.filter(|container| container.name == names::BROKER_CONTAINER) {

@@ -70,9 +70,7 @@ pub fn build(
 
     let properties = &without_transaction_defaults(cluster, node, properties);
     let content = pod_digest(&template, node.unknown_fields.as_ref(), &lines_requiring_restart(properties));
-    let legacy_digest = || pod_digest(&template, node.unknown_fields.as_ref(), properties);
-    let digest = deployed.and_then(|set| reusable_digest(set, &content, legacy_digest));
-    let digest = digest.unwrap_or_else(|| content.clone());
+    let digest = deployed.and_then(|set| reusable_digest(set, &content)).unwrap_or(&content).clone();
     annotate(&mut template.metadata, names::TEMPLATE_DIGEST, &digest);
     if let Some(ids) = unformatted_directories(node) {
         annotate(&mut template.metadata, names::DIRECTORIES_TO_FORMAT, &ids);
@@ -122,24 +120,14 @@ fn annotate(metadata: &mut Option<ObjectMeta>, key: &str, value: &str) {
     annotations.insert(key.to_owned(), value.to_owned());
 }
 
-/// The template digest of `set` and its pod, if the newly rendered `content` is equivalent. A StatefulSet
-/// without a content annotation is from an older release, whose `legacy_digest` also covered the controller
-/// addresses.
-fn reusable_digest(
-    set: &StatefulSet,
-    content: &String,
-    legacy_digest: impl Fn() -> String,
-) -> Option<String> {
-    let digest = set.annotations().get(names::TEMPLATE_DIGEST)?;
-    let is_same = match set.annotations().get(names::CONTENT_DIGEST) {
-        Some(before) => before == content,
-        None => *digest == legacy_digest(),
-    };
-    is_same.then(|| digest.clone())
+/// The template digest of `set` and its pod, if the newly rendered `content` is equivalent. The two differ in
+/// a StatefulSet whose template digest also covered the controller addresses when it was stored.
+fn reusable_digest<'a>(set: &'a StatefulSet, content: &str) -> Option<&'a String> {
+    let is_same = set.annotations().get(names::CONTENT_DIGEST)? == content;
+    set.annotations().get(names::TEMPLATE_DIGEST).filter(|_| is_same)
 }
 
-/// These defaults must not cause a restart. A release without transactions does not need them, and the node
-/// picks them up with its next image.
+/// The stored digests do not cover these defaults, so including them would restart every node.
 fn without_transaction_defaults(cluster: &ValidatedCluster, node: &Node, properties: &str) -> String {
     let defaults = super::properties::transaction_defaults(cluster, node);
     let lines = properties.lines().filter(|line| defaults.iter().all(|default| default != line));

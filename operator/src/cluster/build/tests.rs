@@ -498,7 +498,7 @@ fn scaling_up_keeps_the_digests_of_existing_nodes() {
 }
 
 #[test]
-fn keeps_the_digest_of_a_pod_from_an_early_release() {
+fn keeps_a_stored_template_digest_while_the_content_is_the_same() {
     let cluster =
         validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(3)), &Observed::default()).unwrap();
     let node = &cluster.nodes[0];
@@ -507,23 +507,13 @@ fn keeps_the_digest_of_a_pod_from_an_early_release() {
         stateful_set::build(&cluster, node, &properties, PodIds::Image, before)
     };
 
-    let mut old = build(None);
-    let mut template = old.spec.clone().unwrap().template;
-    template.metadata.as_mut().unwrap().annotations = None;
-    let digest = stateful_set::pod_digest(&template, None, &properties);
-    old.annotations_mut().remove(names::CONTENT_DIGEST);
-    assert_ne!(old.annotations()[names::TEMPLATE_DIGEST], digest);
-    old.annotations_mut().insert(names::TEMPLATE_DIGEST.into(), digest.clone());
+    let mut stored = build(None);
+    let content = stored.annotations()[names::CONTENT_DIGEST].clone();
+    stored.annotations_mut().insert(names::TEMPLATE_DIGEST.into(), "stored".into());
+    assert_eq!(build(Some(&stored)).annotations(), stored.annotations());
 
-    let upgraded_set = build(Some(&old));
-    assert_eq!(upgraded_set.annotations()[names::TEMPLATE_DIGEST], digest);
-    assert_eq!(build(Some(&upgraded_set)).annotations(), upgraded_set.annotations());
-
-    old.annotations_mut().insert(names::TEMPLATE_DIGEST.into(), "another".into());
-    assert_eq!(
-        build(Some(&old)).annotations()[names::TEMPLATE_DIGEST],
-        upgraded_set.annotations()[names::CONTENT_DIGEST]
-    );
+    stored.annotations_mut().insert(names::CONTENT_DIGEST.into(), "another".into());
+    assert_eq!(build(Some(&stored)).annotations()[names::TEMPLATE_DIGEST], content);
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! The restarts that `kubectl rollout restart` requests. It annotates a StatefulSet's pod template, which
 //! with the `OnDelete` strategy restarts nothing by itself.
 //!
-//! Releases before 0.3.0 ignore that annotation, so a StatefulSet can have one from long ago. The operator
-//! records the value that it finds first as ignored, so that its own upgrade restarts no pod.
+//! A StatefulSet can have such an annotation from before release 0.3.0, which recorded it as ignored.
 
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::ResourceExt;
@@ -15,9 +14,9 @@ pub fn is_requested(set: &StatefulSet, pod: &Pod) -> bool {
     })
 }
 
-/// The value that the annotation [`names::IGNORED_RESTART`] has, or must get.
+/// The value of the annotation [`names::IGNORED_RESTART`].
 pub fn ignored_value(set: &StatefulSet) -> &str {
-    set.annotations().get(names::IGNORED_RESTART).or_else(|| restarted_at(set)).map_or("", String::as_str)
+    set.annotations().get(names::IGNORED_RESTART).map_or("", String::as_str)
 }
 
 /// The annotation of the pod template.

@@ -21,7 +21,7 @@ pub type Data = BTreeMap<String, String>;
 
 /// The data of the ConfigMap that records the spec of `cluster`.
 pub fn data(cluster: &KafkaCluster) -> Data {
-    // Earlier releases cannot parse `type: none`, and need this spec after a rollback of the operator.
+    // Release 0.3.0 cannot parse `type: none`, and needs this spec after a rollback of the operator.
     let listeners = cluster.spec.listeners.iter().map(Listener::normalized).collect();
     let spec = KafkaClusterSpec { listeners, ..cluster.spec.clone() };
 

@@ -3,7 +3,7 @@
 //! permissive again.
 
 use ottla_api::{
-    KafkaCluster, KafkaClusterStatus,
+    KafkaCluster, KafkaClusterSpec,
     cluster::{EnforcementMode, Target},
 };
 use ottla_client::admin::MissingSecurity;
@@ -21,10 +21,7 @@ pub fn name(listener: &str, kind: MissingSecurity) -> String {
 }
 
 /// The desired enforcement mode of each security setting.
-pub fn desired_modes(
-    cluster: &KafkaCluster,
-    requires_inter_node_tls: bool,
-) -> BTreeMap<String, EnforcementMode> {
+pub fn desired_modes(cluster: &KafkaCluster) -> BTreeMap<String, EnforcementMode> {
     let spec = &cluster.spec;
     let target = spec.security.as_ref().and_then(|security| security.target);
     let before = previous_modes(cluster);
@@ -48,31 +45,24 @@ pub fn desired_modes(
         };
         (name, stage)
     });
-    staged
-        .chain([(
-            NODES.to_owned(),
-            if requires_inter_node_tls { EnforcementMode::Enforced } else { EnforcementMode::Absent },
-        )])
-        .collect()
+    let nodes =
+        if requires_inter_node_tls(spec) { EnforcementMode::Enforced } else { EnforcementMode::Absent };
+    staged.chain([(NODES.to_owned(), nodes)]).collect()
+}
+
+/// Whether nodes accept only TLS connections from each other. This applies to clusters with authentication or
+/// authorization, and to adopted ones unless their old nodes still need SASL.
+fn requires_inter_node_tls(spec: &KafkaClusterSpec) -> bool {
+    if let Some(adoption) = &spec.adoption {
+        return !adoption.is_pending() || adoption.sasl_secret.is_none();
+    }
+    spec.authorization.is_some() || spec.listeners.iter().any(|listener| listener.authentication().is_some())
 }
 
 /// The modes that the previous reconciliation recorded in the status.
 pub fn previous_modes(cluster: &KafkaCluster) -> BTreeMap<String, EnforcementMode> {
-    let Some(status) = &cluster.status else { return BTreeMap::new() };
-    status.security.as_ref().map_or_else(|| legacy_modes(status), |security| security.protections.clone())
-}
-
-/// A status without security protocols is from a release that had no security settings.
-fn legacy_modes(status: &KafkaClusterStatus) -> BTreeMap<String, EnforcementMode> {
-    let unsecured = status.listeners.iter().filter(|listener| listener.security_protocol.is_none());
-    let names = unsecured.flat_map(|listener| {
-        [
-            name(&listener.name, MissingSecurity::Tls),
-            name(&listener.name, MissingSecurity::Authentication),
-            AUTHORIZATION.to_owned(),
-        ]
-    });
-    names.map(|name| (name, EnforcementMode::Absent)).collect()
+    let security = cluster.status.as_ref().and_then(|status| status.security.as_ref());
+    security.map(|security| security.protections.clone()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -89,7 +79,7 @@ mod tests {
         });
         cluster.status = serde_json::from_value(status).unwrap();
 
-        let all = desired_modes(&cluster, false);
+        let all = desired_modes(&cluster);
         ["internal.tls", "external.tls", AUTHORIZATION].map(|name| all[name])
     }
 
@@ -106,7 +96,7 @@ mod tests {
     #[test]
     fn new_clusters_and_listeners_start_enforced() {
         assert_eq!(modes_for(Some("closed"), Value::Null), [Enforced, Enforced, Absent]);
-        let earlier = json!({"listeners": [{"name": "internal", "type": "internal"}]});
-        assert_eq!(modes_for(Some("closed"), earlier), [Trial, Enforced, Absent]);
+        let before = json!({"security": {"protections": {"internal.tls": "Absent"}}});
+        assert_eq!(modes_for(Some("closed"), before), [Trial, Enforced, Absent]);
     }
 }

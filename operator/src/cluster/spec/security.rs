@@ -1,13 +1,9 @@
 //! Checks of the authentication and authorization settings that involve more than one field.
 
-use super::{Invalid, Node, protections};
-use crate::cluster::observe::Observed;
-use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
-use kube::ResourceExt;
+use super::Invalid;
 use ottla_api::{
-    KafkaCluster, KafkaClusterSpec,
-    cluster::{EnforcementMode, SaslMechanism, Target},
-    names,
+    KafkaClusterSpec,
+    cluster::{SaslMechanism, Target},
 };
 
 /// Rejects listeners without authentication, for operators that run with `requireAuthentication`.
@@ -30,50 +26,6 @@ pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
             none, such as scram-sha-512"
             .to_owned(),
     })
-}
-
-/// Whether nodes accept only TLS connections from each other. This applies to clusters with authentication or
-/// authorization. Nodes of an earlier release only support plaintext, so it takes effect once all nodes run
-/// the desired image, and then stays in effect.
-pub fn requires_inter_node_tls(
-    cluster: &KafkaCluster,
-    image: &str,
-    nodes: &[Node],
-    observed: &Observed,
-) -> bool {
-    if let Some(adoption) = &cluster.spec.adoption {
-        return !adoption.is_pending() || adoption.sasl_secret.is_none();
-    }
-
-    let line = format!("{}=false", names::PLAINTEXT_BETWEEN_NODES);
-    let disables_plaintext = |map: &ConfigMap| {
-        let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));
-        text.is_some_and(|text| text.lines().any(|candidate| candidate == line))
-    };
-
-    let has_image = |set: &StatefulSet| {
-        let node = nodes.iter().find(|node| node.name == set.name_any());
-        let image = node.and_then(|node| node.container()?.image.as_deref()).unwrap_or(image);
-        let pod = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
-        let mut containers = pod.iter().flat_map(|pod| &pod.containers);
-        containers.any(|container| {
-            container.name == names::BROKER_CONTAINER && container.image.as_deref() == Some(image)
-        })
-    };
-    // Pods are compared by template digest, because an admission webhook may have rewritten their image name.
-    let is_current = |set: &StatefulSet| {
-        let pod = observed.pods.iter().find(|pod| pod.name_any() == names::pod(&set.name_any()));
-        let template = set.annotations().get(names::TEMPLATE_DIGEST);
-        has_image(set) && pod.is_none_or(|pod| pod.annotations().get(names::TEMPLATE_DIGEST) == template)
-    };
-
-    let was_enforced = protections::previous_modes(cluster).get(protections::NODES)
-        == Some(&EnforcementMode::Enforced)
-        || observed.config_maps.iter().any(disables_plaintext);
-    let spec = &cluster.spec;
-    let is_secured = spec.authorization.is_some()
-        || spec.listeners.iter().any(|listener| listener.authentication().is_some());
-    is_secured && (was_enforced || observed.stateful_sets.iter().all(is_current))
 }
 
 /// Warnings about valid but probably unintended settings, starting with the security `overrides`.
@@ -106,7 +58,11 @@ pub fn warnings(spec: &KafkaClusterSpec, overrides: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::{cluster, observed_running, validated};
+    use crate::{
+        cluster::{observe::Observed, spec::protections},
+        fixtures::{cluster, observed_running, validated},
+    };
+    use ottla_api::cluster::EnforcementMode;
     use serde_json::{Value, json};
 
     fn secured(spec: &mut Value) {
@@ -152,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn requires_inter_node_tls_once_all_nodes_support_it() {
+    fn a_secured_cluster_requires_tls_between_its_nodes() {
         let requires_tls = |change: &dyn Fn(&mut Value), observed: &Observed| {
             validated(&cluster(change), observed)
                 .unwrap()
@@ -166,20 +122,7 @@ mod tests {
             |spec: &mut Value| spec["listeners"][1]["authentication"] = json!({"type": "scram-sha-256"});
         assert!(requires_tls(&authentication_only, &none));
 
-        let upgraded = |spec: &mut Value| {
-            secured(spec);
-            spec["image"] = json!("ottla-broker:2");
-        };
-        let mut observed = observed_running(&cluster(|_| {}));
-        assert!(requires_tls(&secured, &observed));
-        assert!(!requires_tls(&upgraded, &observed), "the previous release may not support TLS");
-
-        let already_enforced = json!({
-            "metadata": {"name": "demo-main-0"},
-            "data": {"server.properties": "node.id=0\nottla.nodes.plaintext.enable=false\n"},
-        });
-        observed.config_maps = vec![serde_json::from_value(already_enforced).unwrap()];
-        assert!(requires_tls(&upgraded, &observed), "once enforced, it stays enforced");
+        assert!(requires_tls(&secured, &observed_running(&cluster(|_| {}))), "a running cluster is secured");
     }
 
     #[test]

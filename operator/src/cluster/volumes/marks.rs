@@ -2,25 +2,14 @@
 //! no owner. These tools consider such an object their own if it has the instance label, or was once in their
 //! manifests. So PVCs do not have that label, and carry each tool's opt-out annotation.
 //!
-//! PVCs without the annotations come from an older release or from a backup of one. They are patched when
-//! their cluster is reconciled. The PVCs of deleted clusters are patched when the operator becomes the
-//! leader.
+//! A restored PVC can lack the annotations. It is patched when its cluster is reconciled.
 
-use crate::{
-    cluster::build::pvc,
-    cluster::observe::{Observed, api},
-    context::Context,
-    lease::Leadership,
-    write::Writer,
-};
+use crate::{cluster::build::pvc, cluster::observe::Observed, context::Context, write::Writer};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::{ResourceExt, api::ListParams};
+use kube::ResourceExt;
 use ottla_api::names;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio_util::sync::CancellationToken;
-
-const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+use std::collections::BTreeMap;
 
 /// The patch for a PVC that lacks any of the annotations. If an annotated PVC has the instance label, a user
 /// added it deliberately, so it stays.
@@ -40,60 +29,8 @@ pub(super) async fn reconcile(observed: &mut Observed, context: &Context) {
     }
 }
 
-/// Patches all PVCs in `namespace`, or in all namespaces, whenever this operator acquires the Lease. Runs
-/// until `stop` is canceled.
-pub async fn run(
-    context: Arc<Context>,
-    namespace: Option<String>,
-    mut leadership: Leadership,
-    stop: CancellationToken,
-) {
-    let run = async {
-        loop {
-            leadership.acquired().await;
-            while context.writer.is_leading().is_ok()
-                && !protect_all(&context.writer, namespace.as_deref()).await
-            {
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
-            leadership.lost().await;
-        }
-    };
-    stop.run_until_cancelled(run).await;
-}
-
-/// Returns whether all necessary patches succeeded.
-async fn protect_all(writer: &Writer, namespace: Option<&str>) -> bool {
-    let claims = api::<PersistentVolumeClaim>(writer.client(), namespace);
-    let selector = format!("{},{}", names::any_cluster_selector(), names::INSTANCE);
-    let mut page = ListParams::default().labels(&selector).limit(100);
-
-    let mut is_done = true;
-    loop {
-        let pvcs = match claims.list_metadata(&page).await {
-            Ok(pvcs) => pvcs,
-            Err(error) => {
-                tracing::warn!(
-                    %error,
-                    "failed to list PVCs to update their metadata; will retry"
-                );
-                return false;
-            }
-        };
-
-        for claim in pvcs.items.iter().filter(|claim| protection_patch(claim.annotations()).is_some()) {
-            is_done &= protect(writer, claim).await.is_some();
-        }
-
-        match pvcs.metadata.continue_.filter(|token| !token.is_empty()) {
-            Some(token) => page = page.continue_token(&token),
-            None => return is_done,
-        }
-    }
-}
-
 /// Returns the patched PVC, or `None` if it needed no patch or the patch failed.
-async fn protect(writer: &Writer, claim: &impl ResourceExt) -> Option<PersistentVolumeClaim> {
+async fn protect(writer: &Writer, claim: &PersistentVolumeClaim) -> Option<PersistentVolumeClaim> {
     let change = protection_patch(claim.annotations())?;
     let namespace = claim.namespace().unwrap_or_default();
     let name = claim.name_any();
@@ -116,17 +53,10 @@ mod tests {
     use crate::{
         cluster::build,
         fixtures,
+        lease::Leadership,
         write::tests::{steps, writer},
     };
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-
-    /// A PVC as created by release 0.1.0.
-    fn legacy_pvc() -> PersistentVolumeClaim {
-        let mut claim = fixtures::initial_pvcs(&fixtures::cluster(|_| {})).remove(0);
-        claim.annotations_mut().retain(|key, _| key.starts_with("ottla.dev/"));
-        claim.labels_mut().insert(names::INSTANCE.to_owned(), "demo".to_owned());
-        claim
-    }
 
     #[test]
     fn new_pvcs_have_the_opt_out_annotations_and_no_instance_label() {
@@ -185,27 +115,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn patches_the_pvcs_of_an_older_release_once_even_without_their_cluster() {
-        let old = legacy_pvc();
-        let new = fixtures::initial_pvcs(&fixtures::cluster(|_| {})).remove(0);
-        let mut user_labeled = new.clone();
-        user_labeled.labels_mut().insert(names::INSTANCE.to_owned(), "somebody".to_owned());
-        let items = json!([old, user_labeled]);
-        let (writer, requests) = writer(Leadership::always(), move |method, _| match method {
-            "GET" => {
-                let kind = "PartialObjectMetadataList";
-                (200, json!({"apiVersion": "meta.k8s.io/v1", "kind": kind, "metadata": {}, "items": items}))
-            }
-            _ => (200, serde_json::to_value(&new).unwrap()),
-        });
+    async fn patches_only_a_pvc_that_lacks_the_annotations() {
+        let mut marked = fixtures::initial_pvcs(&fixtures::cluster(|_| {})).remove(0);
+        marked.labels_mut().insert(names::INSTANCE.to_owned(), "demo".to_owned());
+        let mut unmarked = marked.clone();
+        unmarked.annotations_mut().retain(|key, _| key.starts_with("ottla.dev/"));
+        let response = json!(marked);
+        let (writer, requests) = writer(Leadership::always(), move |_, _| (200, response.clone()));
 
-        assert!(protect_all(&writer, None).await);
+        assert_eq!(protect(&writer, &marked).await, None);
+        assert_eq!(protect(&writer, &unmarked).await, Some(marked));
 
         let claim = "/api/v1/namespaces/shop/persistentvolumeclaims/data-0-demo-main-0";
-        let request_lines = steps(&requests);
-        assert_eq!(request_lines.len(), 2, "one list request and one patch: {request_lines:?}");
-        assert!(request_lines[1].starts_with(&format!("PATCH {claim}?")), "{request_lines:?}");
-        let change = &requests.lock().unwrap()[1].2["metadata"];
+        let [request_line] = steps(&requests).try_into().unwrap();
+        assert!(request_line.starts_with(&format!("PATCH {claim}?")), "{request_line}");
+        let change = &requests.lock().unwrap()[0].2["metadata"];
         assert_eq!(change["labels"], json!({"app.kubernetes.io/instance": null}));
         assert_eq!(change["annotations"]["helm.sh/resource-policy"], "keep");
     }

@@ -13,8 +13,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// A request that times out is retried in the next reconciliation.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-const OLDER_RELEASE: &str = "was started by an older release and cannot apply security changes until it is \
-                       upgraded (see docs/operations/upgrades.md)";
 
 pub(super) type NodeResponses = BTreeMap<NodeId, Result<AccessReport, AdminError>>;
 
@@ -64,10 +62,6 @@ pub(super) fn summarize(
                 reports.rejections.push(format!("node {}: {}", node.id, report.problems.join(", ")));
             }
             Ok(report) if report.applied_config_hash.as_ref() == expected_fingerprints.get(&node.name) => {}
-            Ok(AccessReport { applied_config_hash: None, .. })
-            | Err(AdminError::Refused { code: 404, .. }) => {
-                reports.rejections.push(format!("node {} {OLDER_RELEASE}", node.id));
-            }
             Ok(_) | Err(_) => reports.pending.push(node.id.0),
         }
     }

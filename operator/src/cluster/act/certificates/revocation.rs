@@ -1,7 +1,5 @@
 //! Copies the revocation list to the nodes' Secrets, and reports the brokers that do not enforce it. Copying
 //! does not need the spec.
-//!
-//! The list is a file of its own, because release 0.1.1 rejects a security file with an unknown property.
 
 use super::reports::NodeResponses;
 use crate::{
@@ -155,13 +153,14 @@ impl DistributedRevocations {
         let mut is_pending = self.is_corrected;
         for node in cluster.nodes.iter().filter(|node| is_needed && node.is_broker()) {
             let Some(Ok(report)) = responses.get(&node.id) else { continue };
-            let why = match &report.revocations {
-                Some(loaded) if *loaded == expected_digest => continue,
-                Some(_) => "it has not loaded the latest revocation list yet",
-                None => "its release does not support revocation; upgrade the brokers",
-            };
-            is_pending |= report.revocations.is_some();
-            warnings.insert(format!("node {} still accepts revoked user certificates: {why}", node.id));
+            if report.revocations.as_ref() != Some(&expected_digest) {
+                is_pending = true;
+                warnings.insert(format!(
+                    "node {} still accepts revoked user certificates: it has not loaded the latest \
+                     revocation list yet",
+                    node.id
+                ));
+            }
         }
         is_pending
     }

@@ -67,7 +67,6 @@ pub fn validate(
     let image = image.unwrap_or_else(|| image_for_version(default_image, cluster.spec.version.as_deref()));
     let overrides_image = |node: &Node| node.container().is_some_and(|c| c.image.is_some());
     let version = cluster.spec.version.as_deref();
-    let inter_node_tls = security::requires_inter_node_tls(cluster, &image, &nodes, observed);
     let has_custom_image =
         version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(overrides_image);
     let mistakes = mistakes::find(cluster, &nodes, observed);
@@ -115,7 +114,7 @@ pub fn validate(
         security_overrides,
         authorization: cluster.spec.authorization.clone(),
         security: cluster.spec.security.clone().unwrap_or_default(),
-        enforcement_modes: protections::desired_modes(cluster, inter_node_tls),
+        enforcement_modes: protections::desired_modes(cluster),
         image,
     };
 

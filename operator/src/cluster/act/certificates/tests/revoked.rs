@@ -129,15 +129,12 @@ async fn warns_about_a_broker_that_does_not_enforce_the_list() {
 
     revoke(&store, "CN=ada", 30);
     run_reconcile(&store, 2, &observed).await;
-    let (warning, is_pending) = report(None).await;
-    assert!(
-        warning.starts_with("node 1 still accepts")
-            && warning.ends_with("upgrade the brokers")
-            && !is_pending
-    );
-
-    let (warning, is_pending) = report(Some(String::new())).await;
-    assert!(warning.contains("has not loaded") && is_pending);
+    for loaded in [None, Some(String::new())] {
+        let (warning, is_pending) = report(loaded).await;
+        assert!(
+            warning.starts_with("node 1 still accepts") && warning.contains("has not loaded") && is_pending
+        );
+    }
 
     let loaded = fingerprint(text(&store.get(NODE), REVOCATION_FILE).unwrap().as_bytes());
     assert_eq!(report(Some(loaded)).await, (String::new(), false));

@@ -42,11 +42,8 @@ pub fn initial_status(inputs: &ReassignmentInputs<'_>) -> BalanceStatus {
 
 pub fn set_measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
     "Measuring".clone_into(&mut status.state);
-    status.message = format!(
-        "the operator needs {} minute(s) of load reports from all brokers; brokers of an earlier release \
-         send none",
-        settings.window_minutes
-    );
+    status.message =
+        format!("the operator needs {} minute(s) of load reports from all brokers", settings.window_minutes);
 }
 
 /// Counts the replica moves of a batch against the daily limit on moved bytes.

@@ -56,11 +56,11 @@ fn a_repair_does_not_bring_back_an_earlier_request() {
 }
 
 #[test]
-fn objects_of_an_older_release_get_the_default_container_without_a_plan() {
+fn a_stateful_set_gets_the_default_container_without_a_plan_and_keeps_its_ignored_restart() {
     let mut fixture = cluster_with_change(three_nodes, |_| {});
     for index in 0..3 {
         let set = &mut fixture.observed.stateful_sets[index];
-        set.annotations_mut().remove(names::IGNORED_RESTART);
+        set.annotations_mut().insert(names::IGNORED_RESTART.into(), "last year".into());
         template_annotations(set).remove(names::DEFAULT_CONTAINER);
         fixture.recreate_pod(index);
         fixture.rollout_restart(index, "last year");

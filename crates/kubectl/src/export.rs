@@ -120,8 +120,7 @@ fn manifest(object: &Value) -> Value {
     manifest
 }
 
-/// The namespace's KafkaConnects and KafkaConnectors. A role that suffices for an earlier release may not
-/// list them.
+/// The namespace's KafkaConnects and KafkaConnectors. A role without Kafka Connect may not list them.
 fn connect_resources(kubectl: &Kubectl) -> anyhow::Result<Vec<Value>> {
     match connect_resources::list_in_namespace(kubectl) {
         Err(error) if error.to_string().contains("(Forbidden)") => {
@@ -132,10 +131,7 @@ fn connect_resources(kubectl: &Kubectl) -> anyhow::Result<Vec<Value>> {
     }
 }
 
-/// The namespace's tenants. An earlier release has no such CRD.
+/// The namespace's tenants.
 fn tenants(kubectl: &Kubectl) -> anyhow::Result<Vec<Value>> {
-    match kubectl.list(&["kafkatenants.ottla.dev"]) {
-        Err(error) if format!("{error:#}").contains("doesn't have a resource type") => Ok(Vec::new()),
-        tenants => tenants,
-    }
+    kubectl.list(&["kafkatenants.ottla.dev"])
 }

@@ -65,7 +65,7 @@ pub fn health(
         window,
         problem: restore_point_problem(coordinator, window.map(|(_, newest)| newest), interval, now),
         maintenance_problem: coordinator.and_then(maintenance_problem).or(unconfirmed_problem),
-        reports_maintenance: coordinator.is_some_and(|report| report.is_enabled),
+        has_coordinator: coordinator.is_some(),
         definition: coordinator.and_then(|report| report.definition.clone()),
         restore: restore(reports),
         download_problem: reports
@@ -142,7 +142,6 @@ fn restore(reports: &[BackupStatus]) -> RestoreStatus {
     let count = |items: usize| i32::try_from(items).unwrap_or(i32::MAX);
     let topics = reports.iter().map(|report| report.downloading.len()).max().unwrap_or_default();
 
-    // Brokers of an earlier release report neither lost offset ranges nor retention holds.
     let lost = LostRange::merged(reports.iter().flat_map(|report| &report.lost).cloned().collect());
     let lengths = lost.iter().map(|range| range.offsets.end.0.saturating_sub(range.offsets.start.0));
     let holds = retention_holds(reports);
@@ -194,7 +193,7 @@ pub fn is_due(old: &BackupHealth, new: &BackupHealth, age: Duration) -> bool {
         );
         let reasons = [&health.problem, &health.maintenance_problem]
             .map(|problem| problem.as_ref().map(|problem| problem.0));
-        (reasons, health.reports_maintenance, restore, health.restore.lost_offsets.is_some())
+        (reasons, health.has_coordinator, restore, health.restore.lost_offsets.is_some())
     };
 
     let is_steady = new.problem.is_none() && new.restore.downloading_topics == 0;
@@ -269,7 +268,7 @@ mod tests {
 
         let ahead = health_after(0, Some("2026-12-31T09:30:00Z"), None, None);
         assert_eq!(ahead.problem.as_ref().unwrap().0, "PointInFuture");
-        assert!(!ahead.reports_maintenance);
+        assert!(ahead.has_coordinator && !health_of(&[], Some(&ahead)).has_coordinator);
         assert_eq!(health_of(&[], Some(&ahead)).problem, ahead.problem);
         assert_eq!(health_after(0, Some(POINT), None, Some(&ahead)).problem, None);
     }

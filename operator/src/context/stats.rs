@@ -61,8 +61,8 @@ pub struct BackupHealth {
     pub problem: Option<(Reason, String)>,
     /// The reason and message if `BackupHealthy` is false.
     pub maintenance_problem: Option<(Reason, String)>,
-    /// Whether the backup coordinator reports maintenance problems. Earlier releases do not.
-    pub reports_maintenance: bool,
+    /// Whether the backup coordinator has reported. Only it knows the maintenance problems.
+    pub has_coordinator: bool,
     /// The digest of each part of the newest point's definition, if the coordinator has reported them.
     pub definition: Option<BTreeMap<String, String>>,
     /// For `status.restore`.

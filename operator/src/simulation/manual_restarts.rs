@@ -59,7 +59,9 @@ fn an_upgrade_of_the_operator_ignores_an_old_request_but_not_the_next() {
         // The last release has rendered another template, so the StatefulSet is not applied.
         let mut older = rollout_restart("last year");
         older["metadata"] = json!({"annotations": {
-            names::IGNORED_RESTART: "last year", names::CONTENT_DIGEST: "older", names::TEMPLATE_DIGEST: "older",
+            names::IGNORED_RESTART: "last year",
+            names::CONTENT_DIGEST: "older",
+            names::TEMPLATE_DIGEST: "older",
         }});
         let digest = json!({"metadata": {"annotations": {names::TEMPLATE_DIGEST: "older"}}});
         json_patch::merge(&mut older["spec"]["template"], &digest);

@@ -128,7 +128,7 @@ fn without_the_operator_a_pod_keeps_its_rack_only_on_the_same_kubernetes_node() 
         replace_pod(driver, 1, 150, None)?;
 
         driver.harness.downtime = 0;
-        expect_warning(driver, "restart or upgrade it")?;
+        expect_warning(driver, "learn the rack; restart it")?;
         replace_pod(driver, 1, 30, Some("b"))?;
         ensure(status(&driver.harness.world.lock())["warnings"].is_null(), "the warning stays")
     });

@@ -53,8 +53,7 @@ pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, inputs: &TenantStatusIn
     let unenforced = inputs.limits_error.as_ref().filter(|_| tenant.limits().partitions.is_some());
     let unenforced = unenforced.map(|error| {
         let message = format!(
-            "spec.limits.partitions does not apply to Kafka clients, because the brokers rejected it: {error}. \
-             Upgrade the brokers if they run an earlier release"
+            "spec.limits.partitions does not apply to Kafka clients, because the brokers rejected it: {error}"
         );
         (LIMIT_NOT_ENFORCED, message)
     });

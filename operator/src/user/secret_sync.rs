@@ -30,8 +30,6 @@ use ottla_api::{
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// The released name of this module in `RUST_LOG` filters.
-const LOG_TARGET: &str = "ottla_operator::user::look";
 /// Limit on the users whose Secrets are read or written concurrently.
 const CONCURRENCY: usize = 8;
 
@@ -253,7 +251,6 @@ async fn ensure_certificate(
     };
 
     tracing::info!(
-        target: LOG_TARGET,
         user = task.username, cluster = reconciler.input.key.name, reason = %issue_reason,
         "issuing a KafkaUser's certificate"
     );

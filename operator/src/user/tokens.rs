@@ -24,7 +24,7 @@ pub async fn expire(
     }
 
     match expire_batch(reconciler, &owners).await {
-        // Brokers of earlier releases reject the request, which must not block the deletion of a KafkaUser.
+        // A rejected request must not block the deletion of a KafkaUser.
         Err(error) if error.is_permanent() => {
             report_rejection(reconciler, owners, &error).await;
             Ok(BTreeSet::new())
@@ -55,8 +55,8 @@ async fn expire_batch(
 async fn report_rejection(reconciler: &UserReconciler<'_>, owners: BTreeSet<String>, error: &KafkaError) {
     let Some(cluster) = &reconciler.input.cluster else { return };
     let note = format!(
-        "the brokers refused to expire delegation tokens ({error}). Upgrade the brokers. Until the tokens \
-         expire, do not reuse the names of these revoked users: {}",
+        "the brokers refused to expire delegation tokens ({error}). Until the tokens expire, do not \
+         reuse the names of these revoked users: {}",
         Vec::from_iter(owners).join(", ")
     );
     tracing::warn!(cluster = reconciler.input.key.name, "{note}");

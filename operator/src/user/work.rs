@@ -16,7 +16,7 @@ use kube::ResourceExt;
 use ottla_api::{
     KafkaUser, KafkaUserStatus,
     conditions::{Outcome, State},
-    reasons::user::{ACLS_NOT_ENFORCED, AUTHORIZATION_DISABLED, REFUSED},
+    reasons::user::{ACLS_NOT_ENFORCED, REFUSED},
     user::{AuthenticationType, ManagedEntries},
 };
 use ottla_wire::records::metadata::UserScramCredentialRecord;
@@ -417,15 +417,6 @@ impl<'a> UserTask<'a> {
 
 /// Converts a permanent rejection into a `Degraded` outcome. Returns `None` for a retriable error.
 fn rejection_outcome(field: &str, error: &KafkaError) -> Option<Outcome> {
-    use ottla_wire::ErrorCode as E;
-    let KafkaError::Broker { code, message } = error else { return None };
-    if *code == E::SecurityDisabled {
-        let message = format!(
-            "{field}: the brokers run an older release that accepts ACLs only if the KafkaCluster has \
-             spec.authorization; upgrade them"
-        );
-        return Some(Outcome::degraded(AUTHORIZATION_DISABLED, message, true));
-    }
-
+    let KafkaError::Broker { message, .. } = error else { return None };
     error.is_permanent().then(|| Outcome::degraded(REFUSED, format!("{field}: {message}"), false))
 }

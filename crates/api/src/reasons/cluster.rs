@@ -40,11 +40,9 @@ reasons! {
             retries, and [stops only what depends on the \
             object](platforms.md#when-kubernetes-refuses-an-object).";
 
-    /// A node rejected its new security settings, or runs an older release that cannot load them. It keeps
-    /// its previous settings.
+    /// A node rejected its new security settings. It keeps its previous settings.
     SECURITY_NOT_IN_FORCE = "SecurityNotInForce" then ReadLogs
-        => "Correct the property that the message names. If the node runs an older release, upgrade it. See \
-            [Upgrades](upgrades.md).";
+        => "Correct the property that the message names.";
 
     /// A Secret that the cluster needs is missing or invalid. On `ConfigurationApplied`, nodes keep their
     /// previous certificates. On `Degraded`, a CA Secret is damaged, or the operator has no valid copy of a

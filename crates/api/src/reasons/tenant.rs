@@ -33,7 +33,7 @@ reasons! {
 
     /// The brokers rejected the partition limit, so it does not apply to Kafka clients.
     LIMIT_NOT_ENFORCED = "LimitNotEnforced"
-        => "Upgrade the brokers to the operator's release.";
+        => "Correct the cause that the message names.";
 
     /// The operator has not reconciled the resource. Only `kubectl ottla why` reports this.
     NOT_SEEN = "NotSeen"

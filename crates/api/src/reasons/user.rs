@@ -85,11 +85,6 @@ reasons! {
         => "Set `spec.authorization` on the `KafkaCluster`, in [permissive mode](enable-security.md) if it \
             has clients. If full access is intended, remove the user's ACLs.";
 
-    /// The user can authenticate, but its ACLs are missing. Brokers of an older release accept ACLs only if
-    /// the cluster has `spec.authorization`.
-    AUTHORIZATION_DISABLED = "AuthorizationDisabled"
-        => "Upgrade the brokers to the operator's release. See [Upgrades](upgrades.md).";
-
     /// The operator failed to issue the user's certificate.
     CERTIFICATE_FAILED = "CertificateFailed"
         => "Report this as a bug, with the message and the output of `kubectl ottla bundle`.";

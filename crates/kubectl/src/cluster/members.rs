@@ -110,10 +110,7 @@ impl DependentResources {
 
     fn list_tenants(&mut self, namespace: &str, list: List<'_>) -> Vec<Value> {
         list(TENANTS, Some(namespace)).unwrap_or_else(|error| {
-            // An older operator has no such CRD.
-            if !error.to_string().contains("doesn't have a resource type") {
-                self.list_warnings.push(format!("the tenants were not checked: {error:#}"));
-            }
+            self.list_warnings.push(format!("the tenants were not checked: {error:#}"));
             Vec::new()
         })
     }
@@ -272,12 +269,9 @@ mod tests {
     }
 
     #[test]
-    fn unreadable_tenants_are_reported_unless_their_crd_is_missing() {
+    fn unreadable_tenants_are_reported() {
         let forbidden = read(|kinds, _| (kinds == TENANTS).then_some("forbidden"));
         assert_eq!(forbidden.list_warnings, ["the tenants were not checked: forbidden"]);
-
-        let old = read(|kinds, _| (kinds == TENANTS).then_some("the server doesn't have a resource type"));
-        assert_eq!(names(&old.unreconciled), ["own"]);
-        assert!(old.list_warnings.is_empty());
+        assert_eq!(names(&forbidden.unreconciled), ["own"]);
     }
 }

@@ -66,7 +66,7 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         cluster.rack.is_some() && node.is_broker() && !user_config.contains_key(REPLICA_SELECTOR);
     let defaults = defaults.chain(needs_selector.then(|| line(REPLICA_SELECTOR, ottla_config::RACK_AWARE)));
 
-    // An empty selector turns the default off. Brokers of earlier releases reject it.
+    // An empty selector turns the default off. Leaving it out keeps the stored digests.
     let user_config =
         user_config.iter().filter(|(key, value)| **key != REPLICA_SELECTOR || !value.is_empty());
     let user_config = user_config.map(|(key, value)| line(key, value));

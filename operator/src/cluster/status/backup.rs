@@ -92,10 +92,9 @@ pub async fn report(
             health.set_restore_points(backup);
             results.push((ConditionType::BackupCurrent, health.problem));
             // `BackupHealthy` covers backup maintenance: failing garbage collection or audits, clock skew and
-            // low memory. Update an existing condition even if downgraded brokers no longer report it, so
-            // that it can clear.
+            // low memory. Update an existing condition even without a coordinator, so that it can clear.
             let type_ = ConditionType::BackupHealthy;
-            if health.reports_maintenance || conditions::find(type_, inputs.conditions()).is_some() {
+            if health.has_coordinator || conditions::find(type_, inputs.conditions()).is_some() {
                 results.push((type_, health.maintenance_problem));
             }
         }

@@ -200,9 +200,7 @@ fn rack_warning(cluster: &ValidatedCluster, observed: &Observed) -> Option<Strin
                 "before Kubernetes 1.35, the operator needs permission to read Nodes (Helm value clusterRole)"
             }
             Some(None) => "its Kubernetes node lacks the label",
-            Some(Some(_)) if has_started => {
-                "it started before it could learn the rack, or is older than 0.3.0; restart or upgrade it"
-            }
+            Some(Some(_)) if has_started => "it started before it could learn the rack; restart it",
             Some(Some(_)) => return None,
         };
 

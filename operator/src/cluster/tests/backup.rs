@@ -244,7 +244,7 @@ fn renders_allow_damaged_and_retention_hold_only_if_set() {
     assert!(restore.allows_damaged);
     assert_eq!(restore.hold_retention_ms, 7_200_000);
 
-    // Brokers of an earlier release reject unknown restore properties.
+    // A further property would change the pods' digests.
     assert!(initial().backup.properties().iter().all(|(key, _)| !key.contains("damaged")));
 
     let twice = |spec: &mut Value| {
@@ -260,7 +260,7 @@ fn renders_allow_without_acls_only_if_set() {
     let restore = check::configuration::load_node_config(&cluster, &cluster.nodes[0]).unwrap().restore;
     assert!(restore.allows_without_acls);
 
-    // Brokers of an earlier release reject unknown restore properties.
+    // A further property would change the pods' digests.
     assert!(initial().backup.properties().iter().all(|(key, _)| !key.contains("without.acls")));
 }
 

@@ -15,9 +15,6 @@ use ottla_api::{
 };
 use std::collections::BTreeSet;
 
-/// The released name of this module in `RUST_LOG` filters.
-const LOG_TARGET: &str = "ottla_operator::topic::deletion_events";
-
 /// The maximum number of topics listed in an event.
 const MAX_LISTED_TOPICS: usize = 5;
 
@@ -28,7 +25,7 @@ pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, 
         "kept {} topic(s) without a KafkaTopic, because the KafkaCluster or the CRD was re-created, or a tenant's namespace was deleted: {topic_list}{more}. Apply their KafkaTopics to manage them again",
         topics.len()
     );
-    tracing::info!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
+    tracing::info!(cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Normal, TOPICS_RETAINED, note).await;
 }
 
@@ -64,7 +61,7 @@ pub async fn report_confirmation_required(
         plan::CONFIRM_ANNOTATION
     );
 
-    tracing::warn!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
+    tracing::warn!(cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Warning, TOPIC_DELETION_HELD, note).await;
 }
 
@@ -98,7 +95,7 @@ pub async fn report_deleted(cluster: &KafkaCluster, topics: &[&str], context: &C
         }
     };
 
-    tracing::info!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
+    tracing::info!(cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Normal, TOPIC_DELETED, note).await;
 }
 
@@ -112,7 +109,7 @@ pub async fn report_deletion_rejected(
         "failed to delete topic {topic} after its KafkaTopic was deleted: {error}; the topic and its \
          records still exist"
     );
-    tracing::warn!(target: LOG_TARGET,
+    tracing::warn!(
         cluster = cluster.name_any(), topic, %error,
         "failed to delete a topic after its KafkaTopic was deleted; the topic and its records still exist"
     );

@@ -595,15 +595,15 @@ async fn does_not_replace_an_unmanaged_password() {
 }
 
 #[tokio::test]
-async fn without_an_authorizer_the_password_is_set_and_acls_are_retried() {
+async fn rejected_acls_are_retried_before_the_password_is_set() {
     let (fixture, address) = Fixture::new().await;
     let mut cache = UserCache::default();
     *lock(&fixture.has_authorizer) = false;
     fixture.apply("ada", &reader(&json!(["Read"])));
 
     assert_eq!(fixture.reconcile(&address, &mut cache, 0).await, Some(REJECTION_BACKOFF));
-    assert!(fixture.can_authenticate("ada"));
-    assert_eq!(fixture.reason("ada"), "AuthorizationDisabled");
+    assert!(fixture.security().scram.is_empty());
+    assert_eq!(fixture.reason("ada"), "Refused");
 
     fixture.take_writes();
     fixture.reconcile(&address, &mut cache, 1).await;
@@ -611,6 +611,7 @@ async fn without_an_authorizer_the_password_is_set_and_acls_are_retried() {
 
     *lock(&fixture.has_authorizer) = true;
     fixture.reconcile(&address, &mut cache, 9).await;
+    assert!(fixture.can_authenticate("ada"));
     assert_eq!((fixture.reason("ada"), fixture.security().acls.len()), ("Ready".to_owned(), 1));
 }
 

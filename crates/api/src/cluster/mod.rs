@@ -215,7 +215,7 @@ impl KafkaCluster {
 
     /// Whether the nodes are stopped, or stopping. The mode of a rejected spec is not in effect.
     pub fn is_hibernated(&self) -> bool {
-        if self.spec.mode != Mode::Paused {
+        if self.spec.mode != Mode::Hibernated {
             return false;
         }
 
@@ -236,8 +236,9 @@ pub enum Mode {
     #[default]
     Running,
     /// All nodes are stopped. Volumes, IDs and addresses are kept.
-    #[serde(alias = "hibernated")]
-    Paused,
+    // Stored specs and their digests have the name `paused`.
+    #[serde(rename = "paused", alias = "hibernated")]
+    Hibernated,
 }
 
 /// A derived schema would lack the alias.

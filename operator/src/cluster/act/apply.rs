@@ -343,7 +343,7 @@ pub async fn recreate_deleted_objects(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    if cluster.spec.mode == Mode::Paused {
+    if cluster.spec.mode == Mode::Hibernated {
         return Ok(());
     }
 

@@ -37,7 +37,8 @@ pub async fn fetch_kafka_state(
     let is_multi_node = cluster.nodes.len() + leaving.len() > 1;
     let is_broker = |pod: &&Pod| pod.labels().contains_key(names::BROKER);
     let has_ready_broker = observed.pods.iter().filter(is_broker).any(pod::is_ready);
-    if !is_multi_node || !has_ready_broker || (cluster.mode == Mode::Paused && pause::has_begun(observed)) {
+    if !is_multi_node || !has_ready_broker || (cluster.mode == Mode::Hibernated && pause::has_begun(observed))
+    {
         return KafkaState { image, ..KafkaState::default() };
     }
 

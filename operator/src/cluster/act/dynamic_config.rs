@@ -91,7 +91,7 @@ pub async fn reconcile(
 ) -> DynamicConfigOutcome {
     let managed_keys = &recorded_settings(resource);
     let image = kafka_state.image.as_deref();
-    if managed_keys.is_empty() || cluster.mode == Mode::Paused {
+    if managed_keys.is_empty() || cluster.mode == Mode::Hibernated {
         return DynamicConfigOutcome {
             managed_keys: managed_keys.clone(),
             ..DynamicConfigOutcome::default()

@@ -70,7 +70,7 @@ fn cluster_wide_pdb(
     let available = match cluster.mode {
         Mode::Running => nodes.saturating_sub(usize::from(!is_blocked)),
         // A paused cluster has no pods to protect.
-        Mode::Paused => 0,
+        Mode::Hibernated => 0,
     };
     build_pdb(cluster, &cluster.name, None, available, is_blocked)
 }

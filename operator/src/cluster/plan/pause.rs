@@ -39,7 +39,7 @@ pub fn plan(cluster: &ValidatedCluster, observed: &Observed, applied_nodes: &BTr
             let stopped = sets.filter(|set| replicas(set) != 1 && !is_applied(set));
             stopped.filter_map(|set| scale(set, 1)).collect()
         }
-        Mode::Paused => {
+        Mode::Hibernated => {
             let next = next_to_stop(observed);
             next.into_iter().filter_map(|set| scale(set, 0)).collect()
         }

@@ -80,7 +80,7 @@ fn check_pools(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
 
 fn check_features(spec: &KafkaClusterSpec, pool: &NodePool) -> Result<(), Invalid> {
     let features = [
-        (spec.mode == Mode::Paused, "spec.mode", "hibernation would delete the data"),
+        (spec.mode == Mode::Hibernated, "spec.mode", "hibernation would delete the data"),
         (spec.tiered_storage.is_some(), "spec.tieredStorage", "requires persistent storage"),
         (spec.backup.is_some(), "spec.backup", "requires persistent storage"),
         (spec.restore.is_some(), "spec.restore", "requires persistent storage"),

@@ -70,7 +70,7 @@ pub async fn report(
         let backup =
             status.backup.insert(ClusterBackupStatus { location, ..previous_backup.unwrap_or_default() });
 
-        if cluster.mode == Mode::Paused {
+        if cluster.mode == Mode::Hibernated {
             // Reports from stopping brokers must not overwrite the result of the final restore point.
             let progress =
                 context.clusters.stats(&cluster.key(), |stats| stats.final_restore_point.clone()).flatten();

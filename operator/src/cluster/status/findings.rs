@@ -103,7 +103,7 @@ impl<'a> StatusInputs<'a> {
         warnings.extend(actions.security.warnings.iter().cloned());
 
         let defaults = cluster.replication_defaults;
-        let is_deferred = cluster.mode == Mode::Paused
+        let is_deferred = cluster.mode == Mode::Hibernated
             || actions.restart.awaits_scaling
             || actions.restart.remaining.is_some();
 

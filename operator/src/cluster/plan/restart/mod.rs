@@ -136,7 +136,7 @@ pub fn plan(
     kafka_state: &KafkaState,
 ) -> RestartPlan {
     let mut plan = RestartPlan::default();
-    if cluster.mode == Mode::Paused {
+    if cluster.mode == Mode::Hibernated {
         return plan;
     }
 

@@ -43,7 +43,7 @@ pub fn find(
     image: Option<&MetadataImage>,
     listeners: Option<(Reason, String)>,
 ) -> CurrentOutages {
-    if inputs.cluster.mode == Mode::Paused {
+    if inputs.cluster.mode == Mode::Hibernated {
         return CurrentOutages::new();
     }
 

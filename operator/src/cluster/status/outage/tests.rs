@@ -91,7 +91,7 @@ fn a_cluster_without_a_ready_broker_is_offline_unless_it_is_new_or_hibernated() 
         .insert(names::LAST_READY_TEMPLATE.to_owned(), "a".to_owned());
     assert_eq!(fixture.grace_periods(None, None), [60]);
 
-    fixture.cluster.mode = Mode::Paused;
+    fixture.cluster.mode = Mode::Hibernated;
     assert!(fixture.grace_periods(None, Some(ADDRESS_PENDING)).is_empty());
 }
 

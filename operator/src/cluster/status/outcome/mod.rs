@@ -90,7 +90,7 @@ fn progressing(reason: Reason, message: String) -> Outcome {
 }
 
 fn paused(inputs: &StatusInputs<'_>) -> Option<Outcome> {
-    if inputs.cluster.mode != Mode::Paused {
+    if inputs.cluster.mode != Mode::Hibernated {
         return None;
     }
 

@@ -51,7 +51,7 @@ impl Fixture {
 fn reports_the_outcome_with_the_highest_priority() {
     let mut fixture = Fixture::ready();
     let node = NodeId(0);
-    fixture.cluster.mode = Mode::Paused;
+    fixture.cluster.mode = Mode::Hibernated;
     fixture.resource.status = Some(KafkaClusterStatus { voters: vec![0, 1, 2], ..Default::default() });
     fixture.set_phase("Lost");
     fixture.set_pod(json!({"containerStatuses": [{
@@ -145,7 +145,7 @@ fn hibernated_and_paused_are_the_same_mode() {
     assert_eq!(field["default"], "running");
 
     for mode in ["hibernated", "paused"] {
-        assert_eq!(cluster(|spec| spec["mode"] = json!(mode)).spec.mode, Mode::Paused);
+        assert_eq!(cluster(|spec| spec["mode"] = json!(mode)).spec.mode, Mode::Hibernated);
         assert!(field["enum"].as_array().unwrap().contains(&json!(mode)));
     }
 }
@@ -166,7 +166,7 @@ fn a_refused_object_does_not_hide_hibernation() {
     assert!(!is_hibernated(refused(&fixture)), "the nodes run with the last valid spec");
     assert!(!is_hibernated(Outcome::degraded(INVALID_SPEC, "spec.config: unknown key", false)));
 
-    fixture.cluster.mode = Mode::Paused;
+    fixture.cluster.mode = Mode::Hibernated;
     assert_eq!(fixture.outcome().reason, "Pausing");
     assert!(is_hibernated(refused(&fixture)));
 

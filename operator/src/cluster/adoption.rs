@@ -47,6 +47,7 @@ pub(super) async fn reconcile(
         spec::security::require_authentication(&resource.spec)?;
     }
     let mut cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
+    spec::release::check_desired(&resource.spec, &cluster)?;
     spec::listener_changes::resolve(&mut cluster, resource, &[], observed);
     spec::exposure::require_stated_security(resource, &cluster, observed)?;
     check::configuration::validate(&cluster)?;

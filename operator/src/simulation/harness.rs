@@ -200,7 +200,7 @@ fn start(world: &SharedWorld, lease_name: &str, kafka_connect: bool) -> Process 
         lease_name: lease_name.to_owned(),
         namespace: Some("ottla-system".to_owned()),
         // Fixed, so that revision hashes and seeded histories do not change with the version.
-        broker_image: "ottla-broker:0.1.0".to_owned(),
+        broker_image: "ottla-broker:simulated".to_owned(),
         kafka_connect,
         ..run::Options::parse_from_defaults()
     };

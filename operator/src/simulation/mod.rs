@@ -44,6 +44,7 @@ mod tenants;
 mod tiering;
 mod topics;
 mod two_operators;
+mod unsupported_release;
 mod withdrawn_access;
 mod world;
 

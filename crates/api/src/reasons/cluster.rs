@@ -7,6 +7,12 @@ reasons! {
     INVALID_SPEC = "InvalidSpec" then EditCluster
         => "Correct the field that the message names.";
 
+    /// A node has the image of a release before 0.3.0. The operator changes no pod of the cluster, but still
+    /// renews and revokes certificates.
+    UNSUPPORTED_RELEASE = "UnsupportedRelease"
+        => "Reinstall operator 0.3.0, and bring every broker to 0.3.0. Then [upgrade](upgrades.md) the \
+            operator again.";
+
     /// The pods refer to a Secret, ConfigMap or other object that does not exist, and would not start.
     REFERENCE_NOT_FOUND = "ReferenceNotFound" then EditCluster
         => "Create the object that the message names, or remove the reference from `pods`.";

@@ -238,6 +238,7 @@ async fn reconcile_cluster(
     if let Some(adoption) =
         cluster.spec.adoption.as_ref().filter(|adoption| adoption.phase == AdoptionPhase::Migrating)
     {
+        spec::release::check_deployed(observed)?;
         return Box::pin(super::adoption::reconcile(cluster, adoption, observed, context)).await;
     }
 
@@ -245,6 +246,9 @@ async fn reconcile_cluster(
     let mut refusals = act::maintain_availability(cluster, observed, context).await?;
     refusals.tolerate(act::safeguards::retain_pvcs(cluster, observed, context).await, Dependents::None)?;
     act::resume::restore_connections(cluster, observed, context).await?;
+
+    // All further steps can replace or stop a pod.
+    spec::release::check_deployed(observed)?;
     let volumes = volumes::reconcile(cluster, observed, context).await;
 
     let (candidate, rejected) = choose_spec(cluster, rejected, observed, context).await?;
@@ -362,6 +366,7 @@ async fn prepare_spec(
 
     // Publishes an event for each skipped node ID. All later steps need the IDs.
     let mut desired = act::node_ids::validate(cluster, observed, context).await??;
+    spec::release::check_desired(&cluster.spec, &desired)?;
     Box::pin(spec_record::resolve_listeners(&mut desired, cluster, observed, context)).await?;
     // The listeners of the last valid spec are not new.
     if source == SpecSource::Current {

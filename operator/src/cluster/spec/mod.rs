@@ -17,6 +17,7 @@ pub mod pods;
 pub mod protections;
 pub mod quantity;
 pub mod reassignment;
+pub mod release;
 pub mod replaced_pvc;
 mod request;
 pub mod restore_limits;
@@ -52,7 +53,7 @@ use ottla_api::{
         Reason,
         cluster::{
             CLAIM_CONFLICT, CLAIM_TERMINATING, CONNECT_WORKERS_STOPPING, INVALID_SPEC, REFERENCE_NOT_FOUND,
-            RESTORE_REFUSED,
+            RESTORE_REFUSED, UNSUPPORTED_RELEASE,
         },
     },
     rollout::Rollout,
@@ -249,6 +250,17 @@ pub enum Invalid {
         /// The missing object.
         reference: Reference,
     },
+    /// A node runs a release that this operator cannot manage.
+    #[error(
+        "node {node} runs {image}, which is older than Ottla 0.3.0, so the operator changes no pod of this \
+         cluster. Reinstall operator 0.3.0 and bring every broker to 0.3.0 first"
+    )]
+    UnsupportedRelease {
+        /// The node's ID.
+        node: i32,
+        /// Its image.
+        image: String,
+    },
 }
 
 impl Invalid {
@@ -264,6 +276,7 @@ impl Invalid {
             Self::ClaimTerminating(_) => CLAIM_TERMINATING,
             Self::OldConnectWorker(_) => CONNECT_WORKERS_STOPPING,
             Self::Missing { .. } => REFERENCE_NOT_FOUND,
+            Self::UnsupportedRelease { .. } => UNSUPPORTED_RELEASE,
         }
     }
 }

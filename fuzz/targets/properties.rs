@@ -7,7 +7,7 @@ use ottla_config::{Config, Sources};
 use ottla_fuzz::Scratch;
 use ottla_log::checkpoint::MetaProperties;
 use ottla_log::disk::StdDisk;
-use ottla_log::properties::parse;
+use ottla_properties::parse;
 
 fuzz_target!(|data: &[u8]| {
     let scratch = Scratch::new();

@@ -31,9 +31,9 @@ struct Credentials {
 }
 
 /// The client's TLS properties. Brokers of a release without inter-broker TLS need none.
-pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String> {
+pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<(&'static str, String)>> {
     if !cluster.has_inter_broker_tls() {
-        return Ok(String::new());
+        return Ok(Vec::new());
     }
 
     let Credentials { key, certificate, ca } =
@@ -41,11 +41,13 @@ pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String
 
     // Host name verification is off, because no certificate covers 127.0.0.1. The brokers' certificates must
     // still be signed by the cluster CA.
-    let header = "security.protocol=SSL\nssl.endpoint.identification.algorithm=\n".to_owned();
-    let values =
-        [("keystore.key", key), ("keystore.certificate.chain", certificate), ("truststore.certificates", ca)];
-    let lines = values.map(|(name, pem)| format!("ssl.{name}={}\n", pem.replace('\n', "\\n")));
-    Ok(header + &lines.concat())
+    Ok(vec![
+        ("security.protocol", "SSL".to_owned()),
+        ("ssl.endpoint.identification.algorithm", String::new()),
+        ("ssl.keystore.key", key),
+        ("ssl.keystore.certificate.chain", certificate),
+        ("ssl.truststore.certificates", ca),
+    ])
 }
 
 /// Requests a short-lived certificate. The operator's own key is valid for months and cannot be revoked, so

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, ensure};
 use ottla_api::cluster::AdoptedNodeState;
+use ottla_properties::Charset;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
@@ -100,10 +101,16 @@ impl Tunnel {
 
         let pairs =
             Vec::from_iter(addresses.iter().map(|(advertised, local)| format!("{advertised}={local}")));
+        let mut properties = vec![
+            ("ottla.forwarded.addresses", pairs.join(",")),
+            ("default.api.timeout.ms", "15000".to_owned()),
+            ("client.id", "kubectl-ottla".to_owned()),
+        ];
+        properties.extend(credentials::properties(kubectl, cluster)?);
+
         let mut file =
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tunnel.resources.file)?;
-        writeln!(file, "ottla.forwarded.addresses={}\ndefault.api.timeout.ms=15000", pairs.join(","))?;
-        writeln!(file, "client.id=kubectl-ottla\n{}", credentials::properties(kubectl, cluster)?)?;
+        file.write_all(ottla_properties::render(properties, Charset::Utf8).as_bytes())?;
         Ok(tunnel)
     }
 

@@ -24,7 +24,6 @@ mod index;
 mod log;
 mod names;
 mod producer;
-pub mod properties;
 pub mod record_reader;
 mod record_stream;
 mod segment;

@@ -48,7 +48,7 @@ impl Properties {
     pub fn from_file(path: Option<&Path>) -> Result<Self, PropertyError> {
         let Some(path) = path else { return Ok(Self::default()) };
         let entries =
-            ottla_log::properties::parse(&read(path)?).map_err(|error| PropertyError::file(path, error))?;
+            ottla_properties::parse(&read(path)?).map_err(|error| PropertyError::file(path, error))?;
         Ok(Self(entries.into_iter().map(|entry| (entry.key, entry.value)).collect()))
     }
 
@@ -128,7 +128,7 @@ pub fn read(path: &Path) -> Result<Vec<u8>, PropertyError> {
 
 /// Reads a text file, and strips the byte order mark.
 pub fn read_text(path: &Path) -> Result<String, PropertyError> {
-    Ok(ottla_log::properties::decoded(&read(path)?).trim_start_matches('\u{feff}').to_owned())
+    Ok(ottla_properties::decoded(&read(path)?).trim_start_matches('\u{feff}').to_owned())
 }
 
 /// Reads a JSON file. Its `version` field must be 1, if present.

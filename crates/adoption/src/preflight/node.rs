@@ -221,7 +221,7 @@ impl SourceNode {
 }
 
 fn read_properties(platform: &dyn Platform, pod: &str, path: &str) -> Result<KafkaProperties> {
-    let properties = ottla_log::properties::parse(platform.exec(pod, &["cat", path])?.as_bytes());
+    let properties = ottla_properties::parse(platform.exec(pod, &["cat", path])?.as_bytes());
     let properties =
         properties.map_err(|error| AdoptionError::Request(format!("pod {pod}: {path}: {error}")))?;
     Ok(properties.into_iter().map(|property| (property.key, property.value)).collect())

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_config::jaas;
+use ottla_properties::Charset;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::snapshot::SourceSnapshot;
@@ -67,8 +68,7 @@ pub(super) fn security_properties(snapshot: &SourceSnapshot, findings: &mut Find
     let protocols = internal_listeners.map(|name| format!("{name}:{}", snapshot.broker.protocol(name)));
     properties.insert("listener.security.protocol.map".to_owned(), protocols.join(","));
 
-    let escaped = |value: &str| value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r");
-    properties.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect()
+    ottla_properties::render(properties, Charset::Utf8)
 }
 
 /// The passwords by user. After the commit, every SASL listener accepts all of them.

@@ -2,8 +2,6 @@
 //! so Kafka unescapes it. Earlier Ottla releases used the literal value, so for compatibility the literal
 //! value is still used whenever it is valid.
 
-use ottla_log::properties;
-
 use crate::keys;
 use crate::listener::without_prefixes;
 use crate::syntax::jaas;
@@ -65,7 +63,7 @@ fn join_lines(text: &str) -> String {
 
 fn unescape(text: &str) -> Option<String> {
     let line = format!("key={}", text.replace('\n', r"\n").replace('\r', r"\r"));
-    Some(properties::parse(line.as_bytes()).ok()?.pop()?.value)
+    Some(ottla_properties::parse(line.as_bytes()).ok()?.pop()?.value)
 }
 
 #[cfg(test)]

@@ -9,8 +9,6 @@ pub(crate) mod rack_file;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_log::properties;
-
 use self::environment::EnvironmentSetting;
 use self::providers::Providers;
 use crate::error::{ConfigError, ConfigErrors, Origin};
@@ -81,8 +79,8 @@ impl Settings {
 
     pub(super) fn add_text(&mut self, path: &Path, text: &[u8]) -> Result<(), ConfigError> {
         let shared_path: Arc<Path> = path.into();
-        let entries =
-            properties::parse(text).map_err(|error| ConfigError::Properties { path: path.into(), error })?;
+        let entries = ottla_properties::parse(text)
+            .map_err(|error| ConfigError::Properties { path: path.into(), error })?;
 
         for property in entries {
             self.set(&property.key, &property.value, Origin::File(Arc::clone(&shared_path), property.line));

@@ -9,7 +9,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::{JavaRegex, value};
-use ottla_log::properties;
 
 use crate::error::ConfigError;
 use crate::settings::Settings;
@@ -171,7 +170,7 @@ impl Provider {
             }
             Self::File(allowed) => {
                 let Some(path) = allowed.find(variable.path) else { return Ok(None) };
-                let entries = properties::parse(&read(&path)?);
+                let entries = ottla_properties::parse(&read(&path)?);
                 let entries = entries.map_err(|error| format!("{}: {error}", path.display()))?;
                 let last = entries.into_iter().rev().find(|property| property.key == variable.key);
                 Ok(last.map(|property| property.value))

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ottla_log::properties;
-
 use super::jaas::{self, LoginModule};
 
 /// Why a JAAS file cannot be used. The message never contains a password.
@@ -34,7 +32,7 @@ impl JaasFile {
         let bytes =
             std::fs::read(path.strip_prefix("file:").unwrap_or(path)).map_err(|error| error.to_string());
         let mut sections = bytes.and_then(|content| {
-            jaas::parse_sections(properties::decoded(&content).trim_start_matches('\u{feff}'))
+            jaas::parse_sections(ottla_properties::decoded(&content).trim_start_matches('\u{feff}'))
         });
 
         let modules = sections.iter_mut().flat_map(BTreeMap::values_mut).flatten();

@@ -1,7 +1,7 @@
 //! Builds the workers' Log4j configuration.
 
 use ottla_api::{cluster::LogLevel, connect::KafkaConnectSpec};
-use std::fmt::Write as _;
+use ottla_properties::Charset;
 
 const ROOT: &str = "root";
 /// It logs each request at `INFO`, and the operator polls.
@@ -9,12 +9,12 @@ const REQUEST_LOGGER: &str = "org.apache.kafka.connect.runtime.rest.RestServer";
 /// The variable that names the configuration file.
 pub const LOG_OPTIONS: &str = "KAFKA_LOG4J_OPTS";
 
-const APPENDER: &str = "\
-appender.console.type=Console
-appender.console.name=console
-appender.console.layout.type=PatternLayout
-appender.console.layout.pattern=%d %p %X{connector.context}%m (%c{1})%n
-";
+const APPENDER: [(&str, &str); 4] = [
+    ("appender.console.type", "Console"),
+    ("appender.console.name", "console"),
+    ("appender.console.layout.type", "PatternLayout"),
+    ("appender.console.layout.pattern", "%d %p %X{connector.context}%m (%c{1})%n"),
+];
 
 /// The configuration of a validated spec.
 pub fn render(spec: &KafkaConnectSpec) -> String {
@@ -25,11 +25,13 @@ pub fn render(spec: &KafkaConnectSpec) -> String {
         levels.entry(REQUEST_LOGGER.to_owned()).or_insert(LogLevel::Warn);
     }
 
-    let mut text = format!("{APPENDER}rootLogger={}, console\n", root.as_str());
-    for (index, (name, level)) in levels.iter().enumerate() {
-        let _ = writeln!(text, "logger.l{index}.name={name}\nlogger.l{index}.level={}", level.as_str());
+    let mut properties = Vec::from(APPENDER.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    properties.push(("rootLogger".to_owned(), format!("{}, console", root.as_str())));
+    for (index, (name, level)) in levels.into_iter().enumerate() {
+        properties.push((format!("logger.l{index}.name"), name));
+        properties.push((format!("logger.l{index}.level"), level.as_str().to_owned()));
     }
-    text
+    ottla_properties::render(properties, Charset::Ascii)
 }
 
 pub fn check(spec: &KafkaConnectSpec) -> Result<(), String> {

@@ -10,6 +10,7 @@ use ottla_api::{
         properties::CLIENT_PREFIXES,
     },
 };
+use ottla_properties::Charset;
 use std::collections::BTreeMap;
 
 /// Environment variable: the name of the worker's pod.
@@ -63,20 +64,7 @@ pub fn readable_directories(spec: &KafkaConnectSpec) -> Vec<&str> {
 
 /// Renders a Java properties file.
 pub fn render(properties: &Properties) -> String {
-    let mut text = String::new();
-    for (key, value) in properties {
-        text.push_str(key);
-        text.push('=');
-        for unit in value.encode_utf16() {
-            match u8::try_from(unit) {
-                Ok(b'\\') => text.push_str("\\\\"),
-                Ok(byte @ b' '..=b'~') => text.push(char::from(byte)),
-                _ => text.push_str(&format!("\\u{unit:04x}")),
-            }
-        }
-        text.push('\n');
-    }
-    text
+    ottla_properties::render(properties, Charset::Ascii)
 }
 
 fn add_rest_api(properties: &mut Properties, connect: &KafkaConnect) {

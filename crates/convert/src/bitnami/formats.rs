@@ -13,12 +13,12 @@ const TEMPLATE: &str = "contains a template: replace it with its result";
 pub fn text_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
     let Some(text) = field.value.as_str() else { return config::properties(field) };
     field.consume();
-    let parsed = ottla_log::properties::parse(text.as_bytes()).unwrap_or_else(|error| {
+    let parsed = ottla_properties::parse(text.as_bytes()).unwrap_or_else(|error| {
         field.report_invalid(&error.to_string());
         Vec::new()
     });
 
-    let property = |parsed: ottla_log::properties::Property| {
+    let property = |parsed: ottla_properties::Property| {
         // Kafka does not strip quotes. With these two properties it still starts, and the quoted value grants
         // no access.
         let keeps_quotes = [ALLOW_EVERYONE, SUPER_USERS].contains(&parsed.key.as_str());

@@ -3,9 +3,8 @@
 use super::{corrupt, replace};
 use crate::disk::Disk;
 use crate::error::LogError;
-use crate::properties;
+use ottla_properties::Charset;
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::path::Path;
 
 /// Version 1 of the file. Unknown keys are kept.
@@ -36,7 +35,7 @@ impl MetaProperties {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let parsed = properties::parse(text.as_bytes()).map_err(|error| error.to_string())?;
+        let parsed = ottla_properties::parse(text.as_bytes()).map_err(|error| error.to_string())?;
         let mut others: BTreeMap<_, _> =
             parsed.into_iter().map(|property| (property.key, property.value)).collect();
 
@@ -70,34 +69,7 @@ impl MetaProperties {
         ];
         all.extend(known.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
 
-        let mut text = String::from("#\n");
-        for (key, value) in all {
-            // Writing to a string cannot fail.
-            let _ = writeln!(text, "{}={}", escape(&key, true), escape(&value, false));
-        }
+        let text = format!("#\n{}", ottla_properties::render(all, Charset::Ascii));
         replace(disk, &log_dir.join(Self::FILE), text.as_bytes())
     }
-}
-
-/// Escapes as Java does. It reads the file as Latin-1, so every character beyond ASCII becomes `\u` escapes.
-fn escape(raw: &str, is_key: bool) -> String {
-    let mut out = String::with_capacity(raw.len());
-    for (at, c) in raw.char_indices() {
-        match c {
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\x0c' => out.push_str("\\f"),
-            '\\' | '=' | ':' | '#' | '!' => out.extend(['\\', c]),
-            ' ' if is_key || at == 0 => out.push_str("\\ "),
-            _ if !c.is_ascii() => {
-                for unit in c.encode_utf16(&mut [0; 2]) {
-                    // Writing to a string cannot fail.
-                    let _ = write!(out, "\\u{unit:04x}");
-                }
-            }
-            _ => out.push(c),
-        }
-    }
-    out
 }

@@ -78,7 +78,7 @@ impl OAuthLogin {
 
     async fn read_file(&self) -> Result<String, CallError> {
         let content = self.provider.get().await.map_err(|error| self.failure(&error.reason))?;
-        let text = ottla_log::properties::decoded(&content);
+        let text = ottla_properties::decoded(&content);
         checked_token(text.trim_start_matches('\u{feff}').trim())
             .ok_or_else(|| self.failure(&"the file has no token"))
     }

@@ -9,6 +9,7 @@ use crate::cluster::spec::{Node, ValidatedCluster, configuration, tiering};
 use k8s_openapi::api::core::v1::Pod;
 use ottla_api::cluster::{Listener, ListenerType};
 use ottla_client::admin::Address;
+use ottla_properties::Charset;
 
 const OFFSETS_REPLICAS: &str = "offsets.topic.replication.factor";
 const TRANSACTIONS_REPLICAS: &str = "transaction.state.log.replication.factor";
@@ -232,22 +233,9 @@ fn join(parts: impl Iterator<Item = String>) -> String {
     parts.collect::<Vec<_>>().join(",")
 }
 
-/// Formats one property, with the value escaped for the Java properties format.
+/// Formats one property of a node's files.
 pub fn line(key: &str, value: &str) -> String {
-    let mut line = format!("{key}=");
-    for (index, c) in value.chars().enumerate() {
-        match c {
-            '\\' => line.push_str("\\\\"),
-            ' ' if index == 0 => line.push_str("\\ "),
-            '\n' => line.push_str("\\n"),
-            '\r' => line.push_str("\\r"),
-            '\t' => line.push_str("\\t"),
-            '\u{c}' => line.push_str("\\f"),
-            _ => line.push(c),
-        }
-    }
-
-    line
+    ottla_properties::line(key, value, Charset::Utf8)
 }
 
 #[cfg(test)]
@@ -257,5 +245,6 @@ mod tests {
     #[test]
     fn values_survive_the_properties_syntax() {
         assert_eq!(line("a", r" DEFAULT\u0041 = #x"), r"a=\ DEFAULT\\u0041 = #x");
+        assert_eq!(line("a", "zürich\t"), r"a=zürich\t");
     }
 }

@@ -12,6 +12,7 @@ use crate::certificates::{CertificateWithKey, bytes};
 use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::ResourceExt;
 use ottla_api::{KafkaUser, cluster::SaslMechanism, names::FIELD_MANAGER, user::AuthenticationType};
+use ottla_properties::Charset;
 use std::collections::BTreeMap;
 
 /// Label: name of the user's `KafkaCluster`. It differs from the label of the cluster's own objects, so that
@@ -100,7 +101,8 @@ pub fn data(username: &str, credential: &UserCredential<'_>, client_listeners: &
         }
 
         data.insert("bootstrap.servers".to_owned(), bytes(&client_listener.bootstrap));
-        data.insert("client.properties".to_owned(), bytes(&properties(&client_settings)));
+        let properties = ottla_properties::render(client_settings, Charset::Ascii);
+        data.insert("client.properties".to_owned(), bytes(&properties));
     }
 
     data
@@ -158,22 +160,6 @@ fn jaas(mechanism: SaslMechanism, username: &str, password: &str) -> String {
         }
     };
     format!("{module} required username=\"{}\" password=\"{}\";", quoted(username), quoted(password))
-}
-
-/// Renders a Java properties file, escaping backslashes, line breaks and non-ASCII characters.
-fn properties(settings: &[(&str, String)]) -> String {
-    let line =
-        |(key, value): &(&str, String)| format!("{key}={}\n", value.chars().map(escaped).collect::<String>());
-    settings.iter().map(line).collect()
-}
-
-fn escaped(character: char) -> String {
-    match character {
-        '\\' => "\\\\".to_owned(),
-        '\n' => "\\n".to_owned(),
-        ' '..='~' => character.to_string(),
-        _ => character.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect(),
-    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use anyhow::{Context as _, anyhow};
 use ottla_backup::{RestorePointSelector, time};
 use ottla_common::random_uuid;
 use ottla_config::RESTORE_STORE_PREFIX;
+use ottla_properties::Charset;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
@@ -139,9 +140,7 @@ fn free_addresses() -> io::Result<[SocketAddr; 2]> {
 
 fn spawn(work_dir: &Path, properties: &Properties) -> io::Result<Child> {
     let file = work_dir.join("server.properties");
-    let lines: Vec<_> =
-        properties.0.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect();
-    std::fs::write(&file, lines.concat())?;
+    std::fs::write(&file, ottla_properties::render(&properties.0, Charset::Utf8))?;
 
     let sibling = std::env::current_exe()?.with_file_name(BROKER_BINARY);
     let mut command = Command::new(if sibling.exists() { sibling } else { PathBuf::from(BROKER_BINARY) });
@@ -156,24 +155,4 @@ fn spawn(work_dir: &Path, properties: &Properties) -> io::Result<Child> {
     let log = File::create(work_dir.join(LOG_FILE))?;
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     command.arg(file).env("OTTLA_LOG", "warn").kill_on_drop(true).spawn()
-}
-
-fn escaped(value: &str) -> String {
-    let escape = |unit: u16| match u8::try_from(unit) {
-        Ok(byte) if byte.is_ascii_graphic() && byte != b'\\' => char::from(byte).to_string(),
-        _ => format!("\\u{unit:04x}"),
-    };
-    value.encode_utf16().map(escape).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_credential_reaches_the_broker_unchanged() {
-        let value = "{\n  \"key\": \"a\\nb=c#\u{e9}\u{1f511}\"\n}";
-        let parsed = ottla_log::properties::parse(format!("k={}\n", escaped(value)).as_bytes()).unwrap();
-        assert_eq!(parsed[0].value, value);
-    }
 }

@@ -1,4 +1,4 @@
-//! A parser for Java's `.properties` format, which `server.properties` and `meta.properties` use.
+//! The parser.
 //!
 //! Lines end with LF, CR or CRLF. `#` and `!` start a comment line. An odd number of trailing backslashes
 //! continues a line, dropping the next line's leading whitespace. The key ends at the first unescaped `=`,
@@ -185,7 +185,6 @@ fn is_blank(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
         parse(text.as_bytes()).unwrap().into_iter().map(|p| (p.key, p.value)).collect()
@@ -252,41 +251,5 @@ mod tests {
     #[test]
     fn rejects_an_oversized_file() {
         assert_eq!(parse(&vec![b'#'; MAX_FILE_BYTES + 1]), Err(PropertiesError::TooLong(MAX_FILE_BYTES + 1)));
-    }
-
-    fn escape(text: &str, key: bool) -> String {
-        let mut out = String::new();
-        for (index, c) in text.chars().enumerate() {
-            match c {
-                '\n' => out.push_str("\\n"),
-                '\r' => out.push_str("\\r"),
-                '\\' | '=' | ':' | '#' | '!' => out.extend(['\\', c]),
-                c if is_blank(c) && (key || index == 0) => out.extend(['\\', c]),
-                c if (c as u32) > 0x7f => {
-                    c.encode_utf16(&mut [0; 2])
-                        .iter()
-                        .for_each(|unit| out.push_str(&format!("\\u{unit:04x}")));
-                }
-                c => out.push(c),
-            }
-        }
-        out
-    }
-
-    proptest! {
-        #[test]
-        fn escaped_text_round_trips(key in "\\PC{1,12}|[ =:\\\\#!\n\r]{1,8}", value in "\\PC{0,20}|[ =:\\\\#!\n\r]{0,8}") {
-            let text = format!("{} = {}\n", escape(&key, true), escape(&value, false));
-            prop_assert_eq!(parse_single(&text), (key, value));
-        }
-
-        #[test]
-        fn output_is_at_most_twice_the_input_size(input in proptest::collection::vec(
-            prop_oneof![Just(b'\\'), Just(b'\n'), Just(b'\r'), Just(b'u'), Just(b'='), any::<u8>()], 0..400)) {
-            if let Ok(found) = parse(&input) {
-                let size: usize = found.iter().map(|p| p.key.len() + p.value.len()).sum();
-                prop_assert!(size <= 2 * input.len());
-            }
-        }
     }
 }

@@ -4,15 +4,13 @@
 //! that the user configures replaces its share, and does not shrink the others.
 //! `docs/reference/capacity.md` has the same formula for users.
 
-#[expect(clippy::disallowed_methods, reason = "reads the cgroup's files")]
-mod limit;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-pub use limit::{cgroup_limit_bytes, usable_memory_bytes};
+pub use ottla_common::memory_limit::{cgroup_limit_bytes, usable_memory_bytes};
 
 use crate::config::Config;
 

@@ -1,6 +1,7 @@
 //! The memory usage and memory limit of this process.
 
 use super::gauge_value;
+use ottla_common::memory_limit::cgroup_limit_bytes;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -8,11 +9,6 @@ use prometheus_client::{
     registry::Unit,
 };
 use std::{fmt, fs};
-
-/// The files with the container's limit, for cgroup v2 and v1.
-const LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-/// A limit of this many bytes or more means unlimited.
-const UNLIMITED: u64 = 1 << 50;
 
 /// Memory in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,8 +28,7 @@ impl MemoryUsage {
         }
 
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let limit = LIMITS.iter().find_map(|path| fs::read_to_string(path).ok());
-        Self { used: parse_rss_anon(&status), limit: limit.and_then(|text| parse_limit(&text)) }
+        Self { used: parse_rss_anon(&status), limit: cgroup_limit_bytes() }
     }
 
     /// Whether more than four fifths of the limit are used.
@@ -65,19 +60,13 @@ fn parse_rss_anon(status: &str) -> u64 {
     kib.unwrap_or_default() * 1024
 }
 
-fn parse_limit(text: &str) -> Option<u64> {
-    text.trim().parse().ok().filter(|limit| *limit < UNLIMITED)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn parses_proc_and_cgroup_files() {
+    fn reads_the_anonymous_memory() {
         assert_eq!(parse_rss_anon("VmRSS:\t  9000 kB\nRssAnon:\t    2048 kB\n"), 2 << 20);
-        assert_eq!(parse_limit("134217728\n"), Some(128 << 20));
-        assert_eq!((parse_limit("max\n"), parse_limit("9223372036854771712\n")), (None, None));
         assert!(MemoryUsage::now().used > 0);
     }
 

@@ -219,7 +219,7 @@ pub fn most_similar(scope: Scope, name: &str) -> Option<&'static str> {
     let limit = 1 + name.len() / 8;
     all(scope)
         .filter(|key| key.name.len().abs_diff(name.len()) <= limit)
-        .map(|key| (edit_distance(key.name.as_bytes(), name.as_bytes()), key.name))
+        .map(|key| (edit_distance(key.name, name), key.name))
         .filter(|(distance, _)| *distance <= limit)
         .min()
         .map(|(_, name)| name)
@@ -306,24 +306,9 @@ fn default_value(text: &'static str) -> DefaultValue {
     }
 }
 
-/// Levenshtein distance.
-pub(super) fn edit_distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut previous = i;
-        let mut left = i + 1;
-        for (y, cell) in b.iter().zip(row.iter_mut().skip(1)) {
-            let above = *cell;
-            left = (left + 1).min(above + 1).min(previous + usize::from(x != y));
-            previous = above;
-            *cell = left;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = i + 1;
-        }
-    }
-
-    row.last().copied().unwrap_or_default()
+/// The Levenshtein distance in bytes, the unit of the limits that it is compared with.
+pub(super) fn edit_distance(left: &str, right: &str) -> usize {
+    strsim::generic_levenshtein(&Vec::from(left), &Vec::from(right))
 }
 
 /// Whether the key is one that the authorizer reads.

@@ -1,7 +1,8 @@
 //! Names, labels and paths of the objects that the operator creates for a `KafkaConnect`.
 
 use crate::names::{FIELD_MANAGER, INSTANCE};
-use std::{collections::BTreeMap, fmt::Write as _};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use std::collections::BTreeMap;
 
 /// Label: name of the `KafkaConnect`. Its objects lack the label of the cluster, whose reconciler would prune
 /// them, and whose NetworkPolicy would admit the workers to the internal ports.
@@ -89,15 +90,8 @@ pub fn pod_host(pod: &str, connect: &str, namespace: &str) -> String {
 
 /// The path of a connector in the REST API.
 pub fn connector_path(connector_name: &str) -> String {
-    let mut path = "/connectors/".to_owned();
-    for byte in connector_name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-            path.push(char::from(byte));
-        } else {
-            let _ = write!(path, "%{byte:02X}");
-        }
-    }
-    path
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    format!("/connectors/{}", utf8_percent_encode(connector_name, ENCODED))
 }
 
 #[cfg(test)]
@@ -108,6 +102,7 @@ mod tests {
     fn a_connector_name_is_one_path_segment() {
         assert_eq!(connector_path("a->b.Mirror"), "/connectors/a-%3Eb.Mirror");
         assert_eq!(connector_path("a/config?x"), "/connectors/a%2Fconfig%3Fx");
+        assert_eq!(connector_path("a_~ %ä"), "/connectors/a_%7E%20%25%C3%A4");
     }
 
     #[test]

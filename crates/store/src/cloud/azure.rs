@@ -8,6 +8,7 @@ use object_store::azure::{
 };
 use object_store::client::HttpRequestBody;
 use object_store::path::Path;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::credentials::{Provider, delegate, missing, provider, read};
 use super::http::Connector;
@@ -17,6 +18,10 @@ use crate::config::identity::{AzureIdentity, process_environment};
 use crate::config::{CloudConfig, Secret, client_build_error, invalid};
 use crate::error::denied;
 use crate::{StoreConfigError, StoreError};
+
+/// Everything but slashes and the unreserved characters of RFC 3986.
+const ENCODED_IN_PATH: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Sends Delete Blob requests. `object_store` has only batch deletes, and drops the error codes that
 /// distinguish a missing blob from a missing container.
@@ -55,7 +60,7 @@ pub(super) fn client(
 
 impl BlobDeleter {
     pub(super) async fn delete(&self, path: &Path) -> Result<(), StoreError> {
-        let url = format!("{}/{}", self.container_url, percent_encode(path.as_ref()));
+        let url = format!("{}/{}", self.container_url, utf8_percent_encode(path.as_ref(), ENCODED_IN_PATH));
         let request = hyper::Request::delete(url).header(CONTENT_LENGTH, 0).body(HttpRequestBody::empty());
         let mut request = request.map_err(|error| classify::transport(&error))?;
         let credential = self.credentials.get_credential().await.map_err(classify::object_store_error)?;
@@ -103,16 +108,4 @@ fn parse_key(text: &str) -> Result<AzureCredential, StoreError> {
 
 fn parse_sas(text: &str) -> Result<AzureCredential, StoreError> {
     split_sas(text).map(AzureCredential::SASToken).map_err(|_| denied("the SAS token is not a query string"))
-}
-
-fn percent_encode(path: &str) -> String {
-    let mut encoded = String::new();
-    for byte in path.bytes() {
-        if byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            encoded += &format!("%{byte:02X}");
-        }
-    }
-    encoded
 }

@@ -74,8 +74,7 @@ fn is_harmless(key: &keys::Key) -> bool {
 /// Whether an unknown key is probably meant to require client certificates.
 pub(crate) fn misspells_client_auth(name: &str) -> bool {
     let unprefixed_name = without_prefixes(name);
-    unprefixed_name.len() < 20
-        && (1..=2).contains(&keys::edit_distance(unprefixed_name.as_bytes(), b"ssl.client.auth"))
+    unprefixed_name.len() < 20 && (1..=2).contains(&keys::edit_distance(unprefixed_name, "ssl.client.auth"))
 }
 
 /// Returns an error if a security property cannot be applied. Does not consider other properties.
@@ -161,9 +160,7 @@ pub(crate) fn unknown_listener_errors(settings: &Settings, settings_to_check: &S
     let listeners = listener_names(settings);
     let is_broker = settings.text("process.roles") != Some("controller");
     let is_likely_typo = |name: &str| {
-        listeners.iter().any(|known| {
-            keys::edit_distance(known.as_bytes(), name.to_lowercase().as_bytes()) <= known.len() / 5
-        })
+        listeners.iter().any(|known| keys::edit_distance(known, &name.to_lowercase()) <= known.len() / 5)
     };
 
     let errors = settings_to_check.iter().filter_map(|(name, setting)| {

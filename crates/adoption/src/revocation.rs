@@ -5,16 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ottla_api::KafkaUser;
-use ottla_api::user::{AclRule, AuthenticationType, Operation, PatternType, Permission, ResourceType};
+use ottla_api::user::{AclRule, AuthenticationType};
+use ottla_wire::acl::ALLOW;
 
 use crate::members::TopicsAndUsers;
 use crate::platform::AclBinding;
 use crate::strimzi_users::StrimziUsers;
-
-/// Codes in the Kafka protocol.
-const ALLOW: i8 = 3;
-const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
 
 /// The ACLs and SCRAM credentials in Kafka that no KafkaUser declares.
 #[derive(Debug, Default, PartialEq)]
@@ -79,46 +75,21 @@ fn has_password(user: &KafkaUser) -> bool {
 }
 
 fn declares(rule: &AclRule, acl: &AclBinding) -> bool {
-    let pattern = if rule.resource.pattern_type == PatternType::Prefix { PREFIXED } else { LITERAL };
     // An IPv6 address has several spellings.
     let is_same_address =
         rule.host.parse::<IpAddr>().is_ok_and(|address| acl.host.parse::<IpAddr>() == Ok(address));
 
-    (rule.type_ == Permission::Allow) == (acl.permission_type == ALLOW)
-        && resource_code(rule.resource.type_) == acl.resource_type
+    rule.type_.code() == acl.permission_type
+        && rule.resource.type_.code() == acl.resource_type
         && rule.resource.name() == acl.resource_name
-        && pattern == acl.pattern_type
+        && rule.resource.pattern_type.code() == acl.pattern_type
         && (rule.host == acl.host || is_same_address)
-        && rule.operations.iter().any(|operation| operation_code(*operation) == acl.operation)
-}
-
-fn resource_code(resource: ResourceType) -> i8 {
-    match resource {
-        ResourceType::Topic => 2,
-        ResourceType::Group => 3,
-        ResourceType::Cluster => 4,
-        ResourceType::TransactionalId => 5,
-    }
-}
-
-fn operation_code(operation: Operation) -> i8 {
-    match operation {
-        Operation::All => 2,
-        Operation::Read => 3,
-        Operation::Write => 4,
-        Operation::Create => 5,
-        Operation::Delete => 6,
-        Operation::Alter => 7,
-        Operation::Describe => 8,
-        Operation::ClusterAction => 9,
-        Operation::DescribeConfigs => 10,
-        Operation::AlterConfigs => 11,
-        Operation::IdempotentWrite => 12,
-    }
+        && rule.operations.iter().any(|operation| operation.code() == acl.operation)
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_wire::acl::LITERAL;
     use serde_json::{Value, json};
 
     use super::*;

@@ -4,6 +4,7 @@ use super::{pods::Metadata, tenant::NAMESPACE};
 use crate::names;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema, ResourceExt};
+use ottla_wire::acl;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -207,6 +208,16 @@ pub enum Permission {
     Deny,
 }
 
+impl Permission {
+    /// The code in Kafka's protocol.
+    pub fn code(self) -> i8 {
+        match self {
+            Self::Allow => acl::ALLOW,
+            Self::Deny => acl::DENY,
+        }
+    }
+}
+
 /// Resource of an ACL rule.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -247,6 +258,18 @@ pub enum ResourceType {
     TransactionalId,
 }
 
+impl ResourceType {
+    /// The code in Kafka's protocol.
+    pub fn code(self) -> i8 {
+        match self {
+            Self::Topic => acl::TOPIC,
+            Self::Group => acl::GROUP,
+            Self::Cluster => acl::CLUSTER,
+            Self::TransactionalId => acl::TRANSACTIONAL_ID,
+        }
+    }
+}
+
 /// How an ACL matches resource names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -256,6 +279,16 @@ pub enum PatternType {
     Literal,
     /// Matches all names with this prefix.
     Prefix,
+}
+
+impl PatternType {
+    /// The code in Kafka's protocol.
+    pub fn code(self) -> i8 {
+        match self {
+            Self::Literal => acl::LITERAL,
+            Self::Prefix => acl::PREFIXED,
+        }
+    }
 }
 
 /// A Kafka ACL operation.
@@ -273,6 +306,25 @@ pub enum Operation {
     DescribeConfigs,
     AlterConfigs,
     IdempotentWrite,
+}
+
+impl Operation {
+    /// The code in Kafka's protocol.
+    pub fn code(self) -> i8 {
+        match self {
+            Self::All => acl::ALL,
+            Self::Read => acl::READ,
+            Self::Write => acl::WRITE,
+            Self::Create => acl::CREATE,
+            Self::Delete => acl::DELETE,
+            Self::Alter => acl::ALTER,
+            Self::Describe => acl::DESCRIBE,
+            Self::ClusterAction => acl::CLUSTER_ACTION,
+            Self::DescribeConfigs => acl::DESCRIBE_CONFIGS,
+            Self::AlterConfigs => acl::ALTER_CONFIGS,
+            Self::IdempotentWrite => acl::IDEMPOTENT_WRITE,
+        }
+    }
 }
 
 /// Client quotas of a user, per broker. For an unset quota, the cluster's default applies.

@@ -8,8 +8,9 @@ use arc_swap::{ArcSwap, Guard};
 use ottla_client::pkix::subject::convert_legacy_format;
 use ottla_common::clock;
 use ottla_quorum::image::{AclRecords, SecurityImage};
+use ottla_wire::acl::ALLOW;
 
-use super::acls::{ALLOW, Acls};
+use super::acls::Acls;
 use super::audit;
 use super::decision::{Client, MatchingRule, Purpose};
 use super::{Operation, Principal, Resource, ResourceType, ViolationLog};

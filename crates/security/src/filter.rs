@@ -1,15 +1,11 @@
 //! ACL filters, as used by DescribeAcls and DeleteAcls.
 
 use ottla_wire::Str;
+use ottla_wire::acl::{ALLOW, ANY, MATCH, PREFIXED};
 use ottla_wire::records::metadata::AccessControlEntryRecord;
 
-use super::acls::{PREFIXED, WILDCARD};
+use super::acls::WILDCARD;
 use super::{Operation, ResourceType};
-
-/// Matches any resource type, operation, permission type or pattern type.
-const ANY: i8 = 1;
-/// Matches every pattern that applies to the given resource name.
-const MATCH: i8 = 2;
 
 /// A filter of DescribeAcls or DeleteAcls. A `None` field matches anything.
 #[derive(Debug, Clone, Default)]
@@ -42,7 +38,7 @@ impl AclFilter {
         }
 
         let known_operation = self.operation == ANY || Operation::from_code(self.operation).is_some();
-        if !known_operation || !(ANY..=3).contains(&self.permission_type) {
+        if !known_operation || !(ANY..=ALLOW).contains(&self.permission_type) {
             return Err("Unknown entryFilter.");
         }
         Ok(())

@@ -2,37 +2,40 @@
 
 use std::fmt;
 
+use ottla_wire::acl;
+
 /// An operation on a resource. The discriminants are Kafka's `AclOperation` codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[repr(i8)]
 pub enum Operation {
     /// Matches every operation. Only used in ACLs.
-    All = 2,
+    All = acl::ALL,
     /// Consume.
-    Read = 3,
+    Read = acl::READ,
     /// Produce.
-    Write = 4,
+    Write = acl::WRITE,
     /// Create.
-    Create = 5,
+    Create = acl::CREATE,
     /// Delete.
-    Delete = 6,
+    Delete = acl::DELETE,
     /// Modify the resource, for example by adding partitions.
-    Alter = 7,
+    Alter = acl::ALTER,
     /// Read the resource's metadata.
-    Describe = 8,
+    Describe = acl::DESCRIBE,
     /// Send inter-broker requests.
-    ClusterAction = 9,
+    ClusterAction = acl::CLUSTER_ACTION,
     /// Read the resource's configuration.
-    DescribeConfigs = 10,
+    DescribeConfigs = acl::DESCRIBE_CONFIGS,
     /// Change the resource's configuration.
-    AlterConfigs = 11,
+    AlterConfigs = acl::ALTER_CONFIGS,
     /// Produce with a producer id.
-    IdempotentWrite = 12,
+    IdempotentWrite = acl::IDEMPOTENT_WRITE,
     /// Create delegation tokens for a user.
-    CreateTokens = 13,
+    CreateTokens = acl::CREATE_TOKENS,
     /// List a user's delegation tokens.
-    DescribeTokens = 14,
+    DescribeTokens = acl::DESCRIBE_TOKENS,
     /// Take part in two-phase commits.
-    TwoPhaseCommit = 15,
+    TwoPhaseCommit = acl::TWO_PHASE_COMMIT,
 }
 
 impl Operation {
@@ -129,19 +132,20 @@ pub const CLUSTER: &str = "kafka-cluster";
 
 /// The type of a resource. The discriminants are Kafka's `ResourceType` codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[repr(i8)]
 pub enum ResourceType {
     /// Topics.
-    Topic = 2,
+    Topic = acl::TOPIC,
     /// Groups of any protocol.
-    Group = 3,
+    Group = acl::GROUP,
     /// The cluster.
-    Cluster = 4,
+    Cluster = acl::CLUSTER,
     /// Transactional ids.
-    TransactionalId = 5,
+    TransactionalId = acl::TRANSACTIONAL_ID,
     /// Delegation tokens.
-    DelegationToken = 6,
+    DelegationToken = acl::DELEGATION_TOKEN,
     /// Users, as the owners of delegation tokens that other principals create or describe.
-    User = 7,
+    User = acl::USER,
 }
 
 impl ResourceType {

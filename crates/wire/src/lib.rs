@@ -10,6 +10,7 @@
 //!
 //! All decoded lengths are treated as untrusted: see [`Decoder`].
 
+pub mod acl;
 mod api_key;
 pub mod batch;
 mod codec;

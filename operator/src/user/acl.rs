@@ -1,47 +1,28 @@
 //! Converts ACLs between `KafkaUser` rules, Kafka's metadata records, and the text form used in statuses.
 
 use crate::kafka::AclEntry;
-use ottla_api::user::{AclRule, Operation, PatternType, Permission, ResourceType};
+use ottla_api::user::{AclRule, Operation};
 use ottla_quorum::image::AclRecords;
+use ottla_wire::acl::{
+    ALLOW, CLUSTER, DELEGATION_TOKEN, DENY, GROUP, LITERAL, OPERATIONS, PREFIXED, TOPIC, TRANSACTIONAL_ID,
+    USER,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv6Addr,
 };
 
 /// Kafka's protocol codes, and their names in a `KafkaUser`.
-const PERMISSIONS: [(i8, &str); 2] = [(2, "deny"), (3, "allow")];
-const PATTERNS: [(i8, &str); 2] = [(3, "literal"), (4, "prefix")];
-const RESOURCES: [(i8, &str); 6] =
-    [(2, "topic"), (3, "group"), (4, "cluster"), (5, "transactionalId"), (6, "delegationToken"), (7, "user")];
-const OPERATIONS: [(i8, &str); 14] = [
-    (2, "All"),
-    (3, "Read"),
-    (4, "Write"),
-    (5, "Create"),
-    (6, "Delete"),
-    (7, "Alter"),
-    (8, "Describe"),
-    (9, "ClusterAction"),
-    (10, "DescribeConfigs"),
-    (11, "AlterConfigs"),
-    (12, "IdempotentWrite"),
-    (13, "CreateTokens"),
-    (14, "DescribeTokens"),
-    (15, "TwoPhaseCommit"),
+const PERMISSIONS: [(i8, &str); 2] = [(DENY, "deny"), (ALLOW, "allow")];
+const PATTERNS: [(i8, &str); 2] = [(LITERAL, "literal"), (PREFIXED, "prefix")];
+const RESOURCES: [(i8, &str); 6] = [
+    (TOPIC, "topic"),
+    (GROUP, "group"),
+    (CLUSTER, "cluster"),
+    (TRANSACTIONAL_ID, "transactionalId"),
+    (DELEGATION_TOKEN, "delegationToken"),
+    (USER, "user"),
 ];
-
-/// The codes that tenant admission checks.
-pub(super) const DENY: i8 = 2;
-pub(super) const LITERAL: i8 = 3;
-pub(super) const TOPIC: i8 = 2;
-pub(super) const GROUP: i8 = 3;
-pub(super) const CLUSTER: i8 = 4;
-pub(super) const TRANSACTIONAL_ID: i8 = 5;
-pub(super) const ALL: i8 = 2;
-pub(super) const READ: i8 = 3;
-pub(super) const DESCRIBE: i8 = 8;
-pub(super) const ALTER_CONFIGS: i8 = 11;
-pub(super) const IDEMPOTENT_WRITE: i8 = 12;
 
 /// The ACLs of one user.
 pub type AclSet = BTreeSet<AclEntry>;
@@ -49,10 +30,10 @@ pub type AclSet = BTreeSet<AclEntry>;
 /// Expands the rules into one ACL per operation.
 pub fn from_rules(rules: &[AclRule]) -> AclSet {
     let entry = |rule: &AclRule, operation: &Operation| AclEntry {
-        permission: permission(rule.type_),
-        operation: operation_code(*operation),
-        resource_type: resource_type(rule.resource.type_),
-        pattern_type: pattern_type(rule.resource.pattern_type),
+        permission: rule.type_.code(),
+        operation: operation.code(),
+        resource_type: rule.resource.type_.code(),
+        pattern_type: rule.resource.pattern_type.code(),
         host: host(&rule.host),
         name: rule.resource.name().to_owned(),
     };
@@ -113,48 +94,10 @@ fn host(host: &str) -> String {
     host.parse().map_or_else(|_| host.to_owned(), groups)
 }
 
-fn permission(permission: Permission) -> i8 {
-    match permission {
-        Permission::Deny => DENY,
-        Permission::Allow => 3,
-    }
-}
-
-fn pattern_type(pattern: PatternType) -> i8 {
-    match pattern {
-        PatternType::Literal => LITERAL,
-        PatternType::Prefix => 4,
-    }
-}
-
-fn resource_type(resource: ResourceType) -> i8 {
-    match resource {
-        ResourceType::Topic => TOPIC,
-        ResourceType::Group => GROUP,
-        ResourceType::Cluster => CLUSTER,
-        ResourceType::TransactionalId => TRANSACTIONAL_ID,
-    }
-}
-
-fn operation_code(operation: Operation) -> i8 {
-    match operation {
-        Operation::All => ALL,
-        Operation::Read => READ,
-        Operation::Write => 4,
-        Operation::Create => 5,
-        Operation::Delete => 6,
-        Operation::Alter => 7,
-        Operation::Describe => DESCRIBE,
-        Operation::ClusterAction => 9,
-        Operation::DescribeConfigs => 10,
-        Operation::AlterConfigs => ALTER_CONFIGS,
-        Operation::IdempotentWrite => IDEMPOTENT_WRITE,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ottla_api::user::{PatternType, Permission, ResourceType};
     use serde_json::json;
 
     fn rules(rules: serde_json::Value) -> Vec<AclRule> {
@@ -184,25 +127,22 @@ mod tests {
         let word_of = |value: &dyn Fn() -> serde_json::Value| value().as_str().unwrap().to_owned();
         for (_, word) in OPERATIONS.iter().take(11) {
             let operation: Operation = serde_json::from_value(json!(word)).unwrap();
-            assert_eq!(
-                super::name_of_code(&OPERATIONS, operation_code(operation)),
-                word_of(&|| json!(operation))
-            );
+            assert_eq!(super::name_of_code(&OPERATIONS, operation.code()), word_of(&|| json!(operation)));
         }
 
         for (_, word) in RESOURCES.iter().take(4) {
             let resource: ResourceType = serde_json::from_value(json!(word)).unwrap();
-            assert_eq!(super::name_of_code(&RESOURCES, resource_type(resource)), *word);
+            assert_eq!(super::name_of_code(&RESOURCES, resource.code()), *word);
         }
 
         for (_, word) in PATTERNS {
             let pattern: PatternType = serde_json::from_value(json!(word)).unwrap();
-            assert_eq!(super::name_of_code(&PATTERNS, pattern_type(pattern)), word);
+            assert_eq!(super::name_of_code(&PATTERNS, pattern.code()), word);
         }
 
         for (_, word) in PERMISSIONS {
-            let permission_: Permission = serde_json::from_value(json!(word)).unwrap();
-            assert_eq!(super::name_of_code(&PERMISSIONS, permission(permission_)), word);
+            let permission: Permission = serde_json::from_value(json!(word)).unwrap();
+            assert_eq!(super::name_of_code(&PERMISSIONS, permission.code()), word);
         }
     }
 

@@ -20,6 +20,7 @@ use ottla_api::{
     reasons::user::ACCESS_WITHDRAWN,
     user::{AuthenticationType, EXPORTED_AT},
 };
+use ottla_wire::acl::DENY;
 use serde_json::json;
 
 const MAX_CONCURRENT_REQUESTS: usize = 8;
@@ -37,15 +38,11 @@ pub fn withhold_acls(
     }
 
     let restored_acls = existing_users.settings_of(&user.username()).acls;
-    let withheld: AclSet = desired
-        .acls
-        .difference(&restored_acls)
-        .filter(|entry| entry.permission != acl::DENY)
-        .cloned()
-        .collect();
+    let withheld: AclSet =
+        desired.acls.difference(&restored_acls).filter(|entry| entry.permission != DENY).cloned().collect();
     desired.acls.retain(|entry| !withheld.contains(entry));
     // A DENY rule may have been added after the export.
-    let denials = restored_acls.into_iter().filter(|entry| entry.permission == acl::DENY);
+    let denials = restored_acls.into_iter().filter(|entry| entry.permission == DENY);
     let added_denials: AclSet = denials.filter(|entry| !desired.acls.contains(entry)).collect();
     desired.acls.extend(added_denials.iter().cloned());
     Some(withheld.into_iter().chain(added_denials).collect())
@@ -66,7 +63,7 @@ pub fn withhold_password(task: &mut UserTask<'_>, type_: AuthenticationType) {
 /// The condition of a resource from which something is withheld.
 pub fn outcome(task: &UserTask<'_>) -> Option<Outcome> {
     let acls = task.withheld_acls.as_ref()?;
-    let (denied, allowed): (Vec<_>, Vec<_>) = acls.iter().partition(|entry| entry.permission == acl::DENY);
+    let (denied, allowed): (Vec<_>, Vec<_>) = acls.iter().partition(|entry| entry.permission == DENY);
     let mut differences = Vec::new();
     if task.cached.is_password_withheld && !task.plan.managed.passwords.is_empty() {
         differences.push("lacks the password in its Secret".to_owned());

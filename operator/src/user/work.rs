@@ -19,6 +19,7 @@ use ottla_api::{
     reasons::user::{ACLS_NOT_ENFORCED, REFUSED},
     user::{AuthenticationType, ManagedEntries},
 };
+use ottla_wire::acl::DENY;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::{
     collections::BTreeMap,
@@ -183,7 +184,7 @@ impl CachedUser {
     /// A tenant's resource owns its user's passwords and allow ACLs, even those that it did not create.
     /// Otherwise a tenant could keep an ACL by re-creating the resource without its finalizer.
     fn apply_tenant_rules(&mut self, desired: &mut UserSettings, mut current: UserSettings) {
-        current.acls.retain(|entry| entry.permission != acl::DENY);
+        current.acls.retain(|entry| entry.permission != DENY);
         current.quotas.clear();
 
         let before = &self.status.made;

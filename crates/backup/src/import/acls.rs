@@ -4,36 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ottla_quorum::MetadataRecord;
+use ottla_wire::acl::{self, ALLOW, DENY, LITERAL, PREFIXED};
 use ottla_wire::records::metadata::AccessControlEntryRecord;
 
 use crate::metadata::decode_record;
 
-const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
 /// Stands for any resource name, or any host.
 const WILDCARD: &str = "*";
 const ANY_USER: &str = "User:*";
-/// By their code in the protocol.
-const OPERATIONS: [&str; 16] = [
-    "Unknown",
-    "Any",
-    "All",
-    "Read",
-    "Write",
-    "Create",
-    "Delete",
-    "Alter",
-    "Describe",
-    "ClusterAction",
-    "DescribeConfigs",
-    "AlterConfigs",
-    "IdempotentWrite",
-    "CreateTokens",
-    "DescribeTokens",
-    "TwoPhaseCommit",
-];
 
 /// A resource type, by its code in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,13 +43,13 @@ pub struct AclSet(BTreeMap<AclResource, BTreeSet<AclEntry>>);
 
 impl ResourceKind {
     /// A topic.
-    pub const TOPIC: Self = Self(2);
+    pub const TOPIC: Self = Self(acl::TOPIC);
     /// A group.
-    pub const GROUP: Self = Self(3);
+    pub const GROUP: Self = Self(acl::GROUP);
     /// The cluster.
-    pub const CLUSTER: Self = Self(4);
+    pub const CLUSTER: Self = Self(acl::CLUSTER);
     /// A transactional ID.
-    pub const TRANSACTIONAL_ID: Self = Self(5);
+    pub const TRANSACTIONAL_ID: Self = Self(acl::TRANSACTIONAL_ID);
     /// The types whose names an application chooses.
     pub const NAMED: [Self; 3] = [Self::TOPIC, Self::GROUP, Self::TRANSACTIONAL_ID];
 
@@ -110,18 +88,18 @@ impl AclResource {
 
 impl AclEntry {
     fn operation_name(&self) -> &'static str {
-        usize::try_from(self.operation).ok().and_then(|code| OPERATIONS.get(code)).unwrap_or(&"Unknown")
+        acl::operation_name(self.operation).unwrap_or("Unknown")
     }
 
     /// Whether this entry applies to every request that `other` applies to.
     fn covers(&self, other: &Self) -> bool {
         let is_implied = matches!(
-            (self.operation_name(), other.operation_name()),
-            ("Read" | "Write" | "Delete" | "Alter", "Describe") | ("AlterConfigs", "DescribeConfigs")
+            (self.operation, other.operation),
+            (acl::READ | acl::WRITE | acl::DELETE | acl::ALTER, acl::DESCRIBE)
+                | (acl::ALTER_CONFIGS, acl::DESCRIBE_CONFIGS)
         );
-        let has_operation = self.operation == other.operation
-            || self.operation_name() == "All"
-            || (self.allows && is_implied);
+        let has_operation =
+            self.operation == other.operation || self.operation == acl::ALL || (self.allows && is_implied);
         has_operation
             && [ANY_USER, &other.principal].contains(&&*self.principal)
             && [WILDCARD, &other.host].contains(&&*self.host)
@@ -312,7 +290,7 @@ impl AclSet {
                 allows: permission == "ALLOW",
                 principal: format!("User:{user}"),
                 host: WILDCARD.to_owned(),
-                operation: OPERATIONS.iter().position(|it| *it == operation).unwrap().try_into().unwrap(),
+                operation: acl::OPERATIONS.iter().find(|(_, name)| *name == operation).unwrap().0,
             });
         }
         acls

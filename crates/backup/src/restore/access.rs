@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::resource_type;
 use ottla_wire::Str;
+use ottla_wire::acl::{DENY, operation_name};
 use ottla_wire::records::metadata::AccessControlEntryRecord;
 
 use crate::metadata::decode_record;
@@ -16,11 +17,8 @@ use crate::protections::AclMode;
 /// The start of the ID of a group whose config records that a tenant's namespace has lost its grant.
 pub const WITHDRAWN_GRANT_PREFIX: &str = "__ottla_withdrawn:";
 
-const DENY: i8 = 2;
-/// The names of an ACL's codes, from 0.
+/// The names of the resource types, by their code.
 const RESOURCE_TYPES: &str = "? ? Topic Group Cluster TransactionalId DelegationToken User";
-const OPERATIONS: &str = "? ? All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs \
-                          AlterConfigs IdempotentWrite CreateTokens DescribeTokens TwoPhaseCommit";
 
 /// An ACL without its ID, which changes when the ACL is deleted and created again.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,11 +119,9 @@ impl Rule {
     }
 
     fn describe(&self, change: &str) -> String {
-        let name =
-            |names: &'static str, code: i8| names.split(' ').nth(code.unsigned_abs().into()).unwrap_or("?");
         let (resource_type, _, resource) = &self.resource;
-        let kind = name(RESOURCE_TYPES, *resource_type);
-        let operation = name(OPERATIONS, self.operation);
+        let kind = RESOURCE_TYPES.split(' ').nth(resource_type.unsigned_abs().into()).unwrap_or("?");
+        let operation = operation_name(self.operation).unwrap_or("?");
         format!("access of {} to {resource} ({kind}, {operation}, {change})", self.principal)
     }
 }

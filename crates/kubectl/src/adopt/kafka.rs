@@ -15,6 +15,7 @@ use ottla_client::{
     CallError, ClientConfig, Connection, ConnectionOptions, ConnectionSecurity, ConnectionTls, Mechanism,
     SaslCredentials, stores,
 };
+use ottla_wire::acl::ANY;
 use ottla_wire::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
@@ -169,7 +170,6 @@ impl PortForwardAdminClient {
     }
 
     pub fn acls(&self, node: &NodeEndpoint) -> Result<Vec<AclBinding>> {
-        const ANY: i8 = 1;
         let request = DescribeAclsRequest {
             resource_type_filter: ANY,
             resource_name_filter: None,

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 
 use ottla_client::pkix::subject::convert_legacy_format;
 use ottla_wire::Str;
+use ottla_wire::acl::{ALLOW, DENY, LITERAL, PREFIXED};
 use ottla_wire::records::metadata::AccessControlEntryRecord;
 
 use super::hosts::Hosts;
@@ -17,10 +18,6 @@ use super::{Operation, Principal, Resource, ResourceType};
 
 /// Matches any resource name or host.
 pub(super) const WILDCARD: &str = "*";
-const LITERAL: i8 = 3;
-pub(super) const PREFIXED: i8 = 4;
-const DENY: i8 = 2;
-pub(super) const ALLOW: i8 = 3;
 /// The escapes that Java writes in a certificate subject and the old Ottla release 0.1.1 did not, with
 /// their replacements.
 const NEW_ESCAPES: [(&str, &str); 5] =

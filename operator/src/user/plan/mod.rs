@@ -14,6 +14,7 @@ use ottla_api::{
     user::{AuthenticationType, ManagedEntries, Quotas},
 };
 use ottla_quorum::{MetadataImage, image::QuotaEntity};
+use ottla_wire::acl::DENY;
 use ottla_wire::{Str, records::metadata::UserScramCredentialRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,7 +148,7 @@ impl<'a> ExistingUsers<'a> {
 }
 
 fn allows_any(acls: &AclSet) -> bool {
-    acls.iter().any(|entry| entry.permission != acl::DENY)
+    acls.iter().any(|entry| entry.permission != DENY)
 }
 
 impl UserSettings {

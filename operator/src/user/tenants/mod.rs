@@ -41,6 +41,7 @@ use kube::{ResourceExt, runtime::events::EventType};
 use ottla_api::{KafkaUser, conditions::Outcome, reasons::events::ACL_REMOVED};
 use ottla_client::admin::RevocationList;
 use ottla_quorum::image::ConfigResource;
+use ottla_wire::acl::DENY;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Arc, atomic::AtomicUsize},
@@ -504,7 +505,7 @@ fn placeholder_user(
     let mut settings = existing_users.settings_of(name);
     // A manually created user may still authenticate in another way, so keep its deny ACLs and quotas.
     if !record.0.contains_key(name) {
-        settings.acls.retain(|entry| entry.permission != acl::DENY);
+        settings.acls.retain(|entry| entry.permission != DENY);
         settings.quotas.clear();
     }
     Arc::new(tombstone::deleted_user(&key.name, name, settings.to_managed()))

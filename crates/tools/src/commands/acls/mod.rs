@@ -6,6 +6,7 @@ mod options;
 use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Parser};
+use ottla_wire::acl::{ANY, LITERAL};
 use ottla_wire::messages::create_acls_request::AclCreation;
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_wire::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
@@ -14,7 +15,7 @@ use super::Tool;
 use crate::arguments::{NodeConnectionArgs, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, joined};
-use model::{ANY, AccessControlEntry, LITERAL, ResourcePattern};
+use model::{AccessControlEntry, ResourcePattern};
 pub(super) use options::principal;
 use options::{AclOptions, Bindings};
 

@@ -1,20 +1,10 @@
-//! Resource patterns and access control entries, with their protocol codes and the names that Kafka prints.
+//! Resource patterns and access control entries, with the names that Kafka prints.
 
 use std::fmt;
 
 use ottla_wire::Str;
+use ottla_wire::acl::{CLUSTER, DELEGATION_TOKEN, GROUP, TOPIC, TRANSACTIONAL_ID};
 use serde_json::{Value, json};
-
-pub const ANY: i8 = 1;
-pub const TOPIC: i8 = 2;
-pub const GROUP: i8 = 3;
-pub const CLUSTER: i8 = 4;
-pub const TRANSACTIONAL_ID: i8 = 5;
-pub const DELEGATION_TOKEN: i8 = 6;
-pub const USER: i8 = 7;
-pub const LITERAL: i8 = 3;
-pub const DENY: i8 = 2;
-pub const ALLOW: i8 = 3;
 
 /// Each list has the names in the order of their codes, starting at 1.
 const RESOURCES: &str = "ANY TOPIC GROUP CLUSTER TRANSACTIONAL_ID DELEGATION_TOKEN USER";

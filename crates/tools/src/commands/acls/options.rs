@@ -3,18 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-
-use super::model::{
-    self, ALLOW, AccessControlEntry, CLUSTER, DELEGATION_TOKEN, DENY, GROUP, LITERAL, ResourcePattern, TOPIC,
-    TRANSACTIONAL_ID, USER,
+use ottla_wire::acl::{
+    ALLOW, CLUSTER, CREATE, DELEGATION_TOKEN, DENY, DESCRIBE, GROUP, IDEMPOTENT_WRITE, LITERAL, READ, TOPIC,
+    TRANSACTIONAL_ID, USER, WRITE,
 };
+
+use super::model::{self, AccessControlEntry, ResourcePattern};
 use crate::arguments::{UsageError, ensure_usage};
 
-const READ: i8 = 3;
-const WRITE: i8 = 4;
-const CREATE: i8 = 5;
-const DESCRIBE: i8 = 8;
-const IDEMPOTENT_WRITE: i8 = 12;
 const SHORTHAND_CONFLICTS: [&str; 4] = ["list", "operation", "deny_principal", "deny_host"];
 
 /// Access control entries by resource pattern.

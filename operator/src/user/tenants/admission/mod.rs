@@ -28,6 +28,10 @@ use ottla_api::{
     },
 };
 use ottla_client::admin::RevocationList;
+use ottla_wire::acl::{
+    ALL, ALTER_CONFIGS, CLUSTER, DENY, DESCRIBE, GROUP, IDEMPOTENT_WRITE, LITERAL, READ, TOPIC,
+    TRANSACTIONAL_ID,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The decision about one resource.
@@ -134,9 +138,7 @@ impl UserAdmission<'_> {
         let (Ok(tenant), Some(_)) = (self.tenant_of(user), self.readers) else { return Vec::new() };
         let current_acls = self.existing_users.settings_of(&user.username()).acls.into_iter();
         current_acls
-            .filter(|entry| {
-                entry.permission != acl::DENY && self.acl_violation(entry, user, tenant).is_some()
-            })
+            .filter(|entry| entry.permission != DENY && self.acl_violation(entry, user, tenant).is_some())
             .collect()
     }
 
@@ -234,7 +236,7 @@ impl UserAdmission<'_> {
         }
 
         let is_permitted = |entry: &AclEntry| violation(entry).is_none();
-        current.acls.retain(|entry| entry.permission == acl::DENY || is_permitted(entry));
+        current.acls.retain(|entry| entry.permission == DENY || is_permitted(entry));
         // With allow.everyone.if.no.acl.found, deleting the last ACL of a resource would open it to all.
         let effect = if self.grants.suspension.is_some() {
             "changes to the user's ACLs and quotas are not applied"
@@ -257,8 +259,8 @@ impl UserAdmission<'_> {
 
 /// Applies the changes that withdraw access: removed allow ACLs, and new deny ACLs.
 fn narrow(current: &mut AclSet, desired: &AclSet, is_permitted: impl Fn(&AclEntry) -> bool) {
-    current.retain(|entry| entry.permission == acl::DENY || desired.contains(entry));
-    let denied = desired.iter().filter(|entry| entry.permission == acl::DENY && is_permitted(entry));
+    current.retain(|entry| entry.permission == DENY || desired.contains(entry));
+    let denied = desired.iter().filter(|entry| entry.permission == DENY && is_permitted(entry));
     current.extend(denied.cloned());
 }
 
@@ -275,8 +277,8 @@ pub fn acl_problem(
     let is_shared = |readers: &Readers| is_in(&readers.granted) || (is_in(&readers.frozen) && has_acl());
 
     Some(match entry.resource_type {
-        acl::CLUSTER if entry.operation == acl::IDEMPOTENT_WRITE => return None,
-        acl::CLUSTER => "a tenant may have only IdempotentWrite on the cluster".to_owned(),
+        CLUSTER if entry.operation == IDEMPOTENT_WRITE => return None,
+        CLUSTER => "a tenant may have only IdempotentWrite on the cluster".to_owned(),
         _ if is_read(entry) && readers.is_some_and(is_shared) => return None,
         _ if is_read(entry) && entry.name != "*" && !entry.name.starts_with(prefix) => {
             format!("the topic's owner must add {name} to spec.readers of its KafkaTopic")
@@ -285,10 +287,10 @@ pub fn acl_problem(
             format!("KafkaTenant {name} allows only names that start with {prefix}")
         }
         // A group's config names the topic for its dead-letter queue, and no ACL guards that write.
-        acl::GROUP if matches!(entry.operation, acl::ALL | acl::ALTER_CONFIGS) => {
+        GROUP if matches!(entry.operation, ALL | ALTER_CONFIGS) => {
             "a tenant may not change group configs; list the operations instead, such as Read".to_owned()
         }
-        acl::TOPIC | acl::GROUP | acl::TRANSACTIONAL_ID => return None,
+        TOPIC | GROUP | TRANSACTIONAL_ID => return None,
         _ => "a tenant may not use this resource type".to_owned(),
     })
 }
@@ -304,8 +306,8 @@ fn revocation_quota_exceeded(tenant: &KafkaTenant) -> Outcome {
 
 /// Whether `spec.readers` can permit this ACL.
 pub fn is_read(entry: &AclEntry) -> bool {
-    (entry.resource_type, entry.pattern_type) == (acl::TOPIC, acl::LITERAL)
-        && matches!(entry.operation, acl::READ | acl::DESCRIBE)
+    (entry.resource_type, entry.pattern_type) == (TOPIC, LITERAL)
+        && matches!(entry.operation, READ | DESCRIBE)
 }
 
 impl Allocation {

@@ -6,6 +6,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use ottla_backup::BackupError;
 use ottla_backup::import::SourceAccess;
 use ottla_quorum::{MetadataRecord, MetadataVersion};
+use ottla_wire::acl::{ALLOW, ANY};
 use ottla_wire::messages::describe_acls_response::DescribeAclsResource;
 use ottla_wire::messages::describe_client_quotas_response::EntryData;
 use ottla_wire::messages::{
@@ -18,9 +19,6 @@ use ottla_wire::{ErrorCode, Request, Uuid};
 use super::{KafkaSource, examples, request_error};
 use crate::client::{ClientError, ServerError, check};
 
-/// The code that matches every value in an ACL filter.
-const ANY: i8 = 1;
-const ALLOW: i8 = 3;
 const QUOTA_ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
 const QUOTA_KEYS: [&str; 5] = [
     "producer_byte_rate",
@@ -220,11 +218,10 @@ fn encode(record: MetadataRecord) -> Result<Vec<u8>, BackupError> {
 #[cfg(test)]
 mod tests {
     use ottla_backup::restore::decode_record;
+    use ottla_wire::acl::DENY;
     use ottla_wire::messages::describe_acls_response::AclDescription;
 
     use super::*;
-
-    const DENY: i8 = 2;
 
     fn import_acls(principals: &[&str], permission_type: i8) -> SourceAccess {
         import_host_acls(principals, "*", permission_type)

@@ -3,7 +3,7 @@
 //! ranges in *packs*, the objects that contain the record batches.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::Uuid;
@@ -126,6 +126,11 @@ impl PartitionKey {
         Self { topic_id: *topic_id.as_bytes(), index }
     }
 
+    /// The keys of all partitions of a topic.
+    pub(crate) fn all_of(topic_id: Uuid) -> RangeInclusive<Self> {
+        Self::new(topic_id, 0)..=Self::new(topic_id, i32::MAX)
+    }
+
     /// Its topic's ID.
     pub fn topic_id(self) -> Uuid {
         Uuid::from_bytes(self.topic_id)
@@ -146,6 +151,11 @@ impl Point {
 impl TopicEntry {
     pub(crate) fn key(&self, index: i32) -> PartitionKey {
         PartitionKey { topic_id: self.id, index }
+    }
+
+    /// The keys of all its partitions.
+    pub(crate) fn keys(&self) -> RangeInclusive<PartitionKey> {
+        PartitionKey::all_of(Uuid::from_bytes(self.id))
     }
 }
 
@@ -264,7 +274,7 @@ impl Catalog {
             let replaced =
                 self.topics.remove(name).filter(|old| entry.as_ref().is_none_or(|new| new.id != old.id));
             if let Some(old) = replaced {
-                self.partitions.extract_if(old.key(0)..=old.key(i32::MAX), |_, _| true).for_each(drop);
+                self.partitions.extract_if(old.keys(), |_, _| true).for_each(drop);
                 self.deleted.push(DeletedTopic { name: name.clone(), last_point: self.id() });
             }
             self.topics.extend(entry.clone().map(|entry| (name.clone(), entry)));

@@ -123,10 +123,7 @@ impl Extent {
 /// Whether a transaction marker commits. `None` for any other batch.
 pub(crate) fn marker_commits(batch: &Batch) -> Option<bool> {
     let record = Some(batch).filter(|batch| batch.header.is_control())?.records().ok()?.next()?.ok()?;
-    match record.key?.get(2..4)? {
-        [0, kind @ (0 | 1)] => Some(*kind == 1),
-        _ => None,
-    }
+    record.marker_commits()
 }
 
 /// The length of all these extents.

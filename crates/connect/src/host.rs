@@ -6,6 +6,7 @@ use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use ottla_api::{KafkaCluster, conditions::Outcome, user::AclRule};
+pub use ottla_client::partition::RecordVisitor;
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 /// How the operator is installed.
@@ -92,9 +93,6 @@ pub trait Host {
 
 /// The lag in records, by consumer group.
 pub type GroupLags = BTreeMap<String, i64>;
-
-/// Takes a record's key and value.
-pub type RecordVisitor<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
 /// A topic of a `KafkaCluster`.
 #[derive(Clone, Debug)]

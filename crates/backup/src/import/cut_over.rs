@@ -286,7 +286,7 @@ impl CutOver {
             return false;
         };
         let mut topics = self.catalog.topics.iter().filter(|(name, _)| is_selected(name));
-        topics.all(|(_, topic)| self.notes.behind.range(topic.key(0)..=topic.key(i32::MAX)).next().is_none())
+        topics.all(|(_, topic)| self.notes.behind.range(topic.keys()).next().is_none())
     }
 
     /// Why the newest point is not the last one.

@@ -298,8 +298,7 @@ fn moved_resources(waves: &[Wave], moved: &BTreeMap<String, MovedTopic>) -> BTre
 }
 
 fn ends(catalog: &Catalog, topic: &str) -> Vec<(PartitionKey, i64)> {
-    let partitions =
-        catalog.topics.get(topic).map(|it| catalog.partitions.range(it.key(0)..=it.key(i32::MAX)));
+    let partitions = catalog.topics.get(topic).map(|it| catalog.partitions.range(it.keys()));
     partitions.into_iter().flatten().map(|(key, stored)| (*key, stored.offsets().end.0)).collect()
 }
 

@@ -85,8 +85,7 @@ impl RestorePlan {
     pub(super) fn ranges_in(&self, packs: &[PackId]) -> Vec<LostRange> {
         let mut ranges = Vec::new();
         for topic in &self.topics {
-            let key = |index| PartitionKey::new(Uuid::from_bytes(topic.id), index);
-            for (key, partition) in self.partitions.range(key(0)..=key(i32::MAX)) {
+            for (key, partition) in self.partitions.range(PartitionKey::all_of(Uuid::from_bytes(topic.id))) {
                 let lost_extents = partition
                     .extents
                     .iter()

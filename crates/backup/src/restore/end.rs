@@ -112,7 +112,7 @@ impl Repository {
 pub(crate) fn end_checksum(catalog: &Catalog) -> u32 {
     let mut bytes = Vec::new();
     for (_, topic) in catalog.topics.iter().filter(|(name, _)| !is_group_topic(name)) {
-        for (key, stored) in catalog.partitions.range(topic.key(0)..=topic.key(i32::MAX)) {
+        for (key, stored) in catalog.partitions.range(topic.keys()) {
             bytes.extend(key.topic_id().as_bytes());
             bytes.extend(stored.offsets().end.0.to_be_bytes());
         }

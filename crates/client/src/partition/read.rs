@@ -189,10 +189,10 @@ fn fetch_request(partition: &Partition, offset: i64) -> FetchRequest {
     }
 }
 
-/// A marker's key is a version and a type. Compaction empties a marker only after its transaction's records.
+/// Compaction empties a marker only after its transaction's records.
 fn is_commit(marker: &Batch) -> Result<bool, PartitionError> {
     let mut is_commit = false;
-    for_each_record(marker, |record| is_commit = matches!(record.key.as_deref(), Some([_, _, 0, 1, ..])))?;
+    for_each_record(marker, |record| is_commit = record.marker_commits() == Some(true))?;
     Ok(is_commit)
 }
 

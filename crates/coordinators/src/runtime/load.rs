@@ -1,6 +1,5 @@
 //! Loads a state machine by replaying its log.
 
-use bytes::Bytes;
 use ottla_common::clock::Now;
 use ottla_log::compression::CompressionError;
 use ottla_log::record_reader::records;
@@ -8,10 +7,6 @@ use ottla_wire::batch::{Batch, BatchError, batches};
 
 use crate::record::RecordError;
 use crate::runtime::{StateLog, StateMachine};
-
-/// The types of control records that end a transaction.
-const COMMIT_MARKER: i16 = 1;
-const ABORT_MARKER: i16 = 0;
 
 /// The limit for a decompressed batch. A coordinator's batches are far smaller.
 const MAX_BODY_BYTES: usize = 256 << 20;
@@ -87,7 +82,7 @@ fn replay_batch<M: StateMachine>(machine: &mut M, batch: &Batch, now: Now) -> Re
     for record in records(batch, MAX_BODY_BYTES)? {
         let record = record?;
         let decoded = if header.is_control() {
-            marker(record.key.as_ref()).and_then(|commit| M::marker(header.producer_id, commit))
+            record.marker_commits().and_then(|commit| M::marker(header.producer_id, commit))
         } else {
             let decoded = record.key.ok_or(RecordError::NoKey).and_then(|key| M::decode(key, record.value));
             decoded.map_err(|source| LoadError::Record { offset: record.offset, source })?
@@ -97,14 +92,4 @@ fn replay_batch<M: StateMachine>(machine: &mut M, batch: &Batch, now: Now) -> Re
         }
     }
     Ok(())
-}
-
-/// Whether a control record commits a transaction or aborts it; `None` for other control records.
-fn marker(key: Option<&Bytes>) -> Option<bool> {
-    let kind = key?.get(2..4)?;
-    match i16::from_be_bytes(kind.try_into().ok()?) {
-        COMMIT_MARKER => Some(true),
-        ABORT_MARKER => Some(false),
-        _ => None,
-    }
 }

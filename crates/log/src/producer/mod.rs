@@ -36,12 +36,7 @@ impl Marker {
     /// The marker in a control batch's body; `None` if its first record is something else.
     pub(crate) fn parse(header: &BatchHeader, body: Bytes) -> Option<Self> {
         let record = RecordIter::new(header, body).next()?.ok()?;
-        let (_version, kind) = record.key.as_deref()?.split_first_chunk::<2>()?;
-        let commit = match i16::from_be_bytes(*kind.first_chunk()?) {
-            0 => false,
-            1 => true,
-            _ => return None,
-        };
+        let commit = record.marker_commits()?;
 
         let (_version, epoch) = record.value.as_deref()?.split_first_chunk::<2>()?;
         let coordinator_epoch = i32::from_be_bytes(*epoch.first_chunk()?);

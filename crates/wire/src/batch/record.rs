@@ -23,6 +23,19 @@ pub struct BatchRecord {
     pub headers: Vec<(ByteString, Option<Bytes>)>,
 }
 
+impl BatchRecord {
+    /// Whether this control record commits or aborts a transaction. `None` if it is no transaction marker.
+    #[must_use]
+    pub fn marker_commits(&self) -> Option<bool> {
+        // The key is a version and a type, of two bytes each.
+        match self.key.as_deref()? {
+            [_, _, 0, 0, ..] => Some(false),
+            [_, _, 0, 1, ..] => Some(true),
+            _ => None,
+        }
+    }
+}
+
 /// Iterator over the records of an uncompressed (or decompressed) body; stops after the first error.
 ///
 /// Exactly `record_count` records are expected: too few bytes or bytes left over are an error.

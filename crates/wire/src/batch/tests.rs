@@ -161,3 +161,19 @@ fn mutated_batches_never_panic() {
         }
     }
 }
+
+#[test]
+fn only_control_records_of_type_0_and_1_are_markers() {
+    let record =
+        batches(&sample().build()).next().unwrap().unwrap().records().unwrap().next().unwrap().unwrap();
+    let commits = |key: Option<&'static [u8]>| {
+        BatchRecord { key: key.map(Bytes::from), ..record.clone() }.marker_commits()
+    };
+
+    assert_eq!(commits(Some(&[0, 0, 0, 0])), Some(false));
+    assert_eq!(commits(Some(&[0, 0, 0, 1])), Some(true));
+    assert_eq!(commits(Some(&[0, 1, 0, 1, 9])), Some(true), "a later version");
+    for key in [None, Some(&[0, 0, 1][..]), Some(&[0, 0, 0, 2]), Some(&[0, 0, 1, 1])] {
+        assert_eq!(commits(key), None, "{key:?}");
+    }
+}

@@ -71,7 +71,7 @@ impl RecordComparison {
             catalog.topics.iter().filter(|(name, _)| comparison.topics.contains(name.as_str()))
         {
             let expiry = comparison.point().0.saturating_add(delete_retention_ms(&topic.configs));
-            for (key, stored) in catalog.partitions.range(topic.key(0)..=topic.key(i32::MAX)) {
+            for (key, stored) in catalog.partitions.range(topic.keys()) {
                 self.pending.extend((!stored.offsets().is_empty()).then(|| PartitionCheck {
                     topic: name.as_str().into(),
                     index: key.index,

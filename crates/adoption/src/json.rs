@@ -1,74 +1,18 @@
-//! Reads the objects of Kubernetes, Strimzi and Helm as JSON, and builds merge patches (RFC 7386).
+//! The accessors of `ottla_api::json`, and the checks and merge patches (RFC 7386) that adoption adds.
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+pub(crate) use ottla_api::json::*;
 use serde_json::{Map, Value, json};
 
-/// Access by JSON pointer. A missing field reads as empty.
-pub(crate) trait Fields {
-    fn at(&self, pointer: &str) -> &Value;
-
-    fn text(&self, pointer: &str) -> &str {
-        self.at(pointer).as_str().unwrap_or_default()
-    }
-
-    fn items(&self, pointer: &str) -> &[Value] {
-        self.at(pointer).as_array().map_or(&[], Vec::as_slice)
-    }
-
-    fn entries(&self, pointer: &str) -> Map<String, Value> {
-        self.at(pointer).as_object().cloned().unwrap_or_default()
-    }
-
-    fn name(&self) -> &str {
-        self.text("/metadata/name")
-    }
-
-    fn label(&self, key: &str) -> Option<&str> {
-        self.at("/metadata/labels").get(key)?.as_str()
-    }
-
-    fn annotation(&self, key: &str) -> Option<&str> {
-        self.at("/metadata/annotations").get(key)?.as_str()
-    }
-
-    fn has_labels(&self, selector: &Map<String, Value>) -> bool {
-        selector.iter().all(|(key, value)| self.label(key) == value.as_str())
-    }
-
-    fn condition(&self, type_: &str) -> &Value {
-        self.items("/status/conditions")
-            .iter()
-            .find(|condition| condition.at("/type") == type_)
-            .unwrap_or(&Value::Null)
-    }
-
-    fn is_condition_true(&self, condition: &str) -> bool {
-        self.condition(condition).at("/status") == "True"
-    }
-
-    fn is_terminating(&self) -> bool {
-        !self.at("/metadata/deletionTimestamp").is_null()
-    }
-
-    fn is_generation_observed(&self) -> bool {
-        self.at("/status/observedGeneration") == self.at("/metadata/generation")
-    }
-
-    /// A value of a Secret.
-    fn decoded(&self, key: &str) -> Option<String> {
-        String::from_utf8(BASE64_STANDARD.decode(self.at("/data").get(key)?.as_str()?).ok()?).ok()
-    }
+pub(crate) fn has_labels(object: &Value, selector: &Map<String, Value>) -> bool {
+    selector.iter().all(|(key, value)| label(object, key) == value.as_str())
 }
 
-impl Fields for Value {
-    fn at(&self, pointer: &str) -> &Value {
-        self.pointer(pointer).unwrap_or(&Value::Null)
-    }
+pub(crate) fn is_generation_observed(object: &Value) -> bool {
+    at(object, "/status/observedGeneration") == at(object, "/metadata/generation")
 }
 
 pub(crate) fn secret(name: &str, labels: &Value, data: &[(&str, &str)]) -> Value {
-    let data: Value = data.iter().map(|(key, value)| (*key, BASE64_STANDARD.encode(value))).collect();
+    let data: Value = data.iter().map(|(key, value)| (*key, secret_value(value))).collect();
     json!({
         "apiVersion": "v1", "kind": "Secret", "type": "Opaque",
         "metadata": {"name": name, "labels": labels}, "data": data,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::error::{AdoptionError, Result, fail_precondition};
-use crate::json::{self, Fields};
+use crate::json;
 use crate::kinds::SECRETS;
 use crate::platform::{NodeCredentials, Platform};
 use crate::strimzi_users::StrimziUsers;
@@ -186,7 +186,7 @@ impl ReversibleChange {
     pub(crate) fn new(kind: &str, object: &Value, apply: Value) -> Self {
         Self {
             kind: kind.to_owned(),
-            name: object.name().to_owned(),
+            name: json::name(object).to_owned(),
             undo: json::inverse(object, &apply),
             apply,
         }
@@ -199,11 +199,13 @@ impl AdoptionPlan {
     /// # Errors
     /// The plan Secrets cannot be listed or parsed.
     pub fn load_all(platform: &dyn Platform) -> Result<Vec<Self>> {
-        let read = |secret: &Value| match secret.decoded(PLAN_KEY).map(|json| serde_json::from_str(&json)) {
+        let read = |secret: &Value| match json::secret_text(secret, PLAN_KEY)
+            .map(|json| serde_json::from_str(&json))
+        {
             Some(Ok(plan)) => Ok(plan),
             _ => fail_precondition(format!(
                 "Secret {} has no readable adoption plan: use the plugin version that started the adoption",
-                secret.name()
+                json::name(secret)
             )),
         };
         platform.list(SECRETS, ADOPTED_BY)?.iter().map(read).collect()

@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::{Result, fail_precondition};
-use crate::json::Fields;
+use crate::json;
 use crate::platform::Platform;
 
 pub(crate) fn get<T: DeserializeOwned>(platform: &dyn Platform, kind: &str, name: &str) -> Result<Option<T>> {
@@ -19,7 +19,7 @@ fn parse<T: DeserializeOwned>(kind: &str, object: &Value) -> Result<T> {
     T::deserialize(object).or_else(|error| {
         fail_precondition(format!(
             "cannot read {kind}/{}: {error}. Use the plugin of the operator's version",
-            object.name()
+            json::name(object)
         ))
     })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::json::Fields;
+use crate::json;
 
 /// The names of the KafkaUsers that Strimzi has reconciled. Their ACLs would not fit in the plan's Secret.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -19,12 +19,13 @@ impl StrimziUsers {
     pub fn add(&mut self, resources: &[Value]) {
         // The spec of a paused user may not reflect its actual access.
         let is_reconciled = |user: &&Value| {
-            !user.items("/status/conditions").is_empty() && !user.is_condition_true("ReconciliationPaused")
+            !json::items(user, "/status/conditions").is_empty()
+                && !json::is_condition_true(user, "ReconciliationPaused")
         };
         for user in resources.iter().filter(is_reconciled) {
-            let has_acls = user.at("/spec/authorization").is_object();
+            let has_acls = json::at(user, "/spec/authorization").is_object();
             let names = if has_acls { &mut self.with_acls } else { &mut self.without_acls };
-            names.insert(user.name().to_owned());
+            names.insert(json::name(user).to_owned());
         }
     }
 }

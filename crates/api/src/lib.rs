@@ -10,6 +10,7 @@ pub mod conditions;
 pub mod connect;
 pub mod export;
 pub mod ids;
+pub mod json;
 pub mod names;
 pub mod network;
 pub mod object_store;

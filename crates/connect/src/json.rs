@@ -1,83 +1,9 @@
-//! Reads and builds Kubernetes objects as JSON. That passes the user's parts of a pod through unchanged, and
-//! adds no code for each kind.
+//! The accessors of `ottla_api::json`, and the comparisons that Connect adds. Building Kubernetes objects as
+//! JSON passes the user's parts of a pod through unchanged, and adds no code for each kind.
 
 use aws_lc_rs::digest::{SHA256, digest as sha256};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde::de::DeserializeOwned;
+pub use ottla_api::json::*;
 use serde_json::Value;
-
-/// The string at this JSON pointer, or an empty one.
-pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
-/// The items of the list at this JSON pointer, or none.
-pub fn items<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
-    object.pointer(pointer).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
-}
-
-/// The value at this JSON pointer, if it exists and has this type.
-pub fn parse<T: DeserializeOwned>(object: &Value, pointer: &str) -> Option<T> {
-    T::deserialize(object.pointer(pointer)?).ok()
-}
-
-pub fn name(object: &Value) -> &str {
-    text(object, "/metadata/name")
-}
-
-pub fn uid(object: &Value) -> &str {
-    text(object, "/metadata/uid")
-}
-
-pub fn resource_version(object: &Value) -> &str {
-    text(object, "/metadata/resourceVersion")
-}
-
-pub fn generation(object: &Value) -> Option<i64> {
-    object.pointer("/metadata/generation")?.as_i64()
-}
-
-pub fn label<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
-    object.pointer("/metadata/labels")?.get(key)?.as_str()
-}
-
-pub fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
-    object.pointer("/metadata/annotations")?.get(key)?.as_str()
-}
-
-pub fn is_terminating(object: &Value) -> bool {
-    !text(object, "/metadata/deletionTimestamp").is_empty()
-}
-
-/// The decoded value of a Secret's key.
-pub fn secret_bytes(secret: &Value, key: &str) -> Option<Vec<u8>> {
-    STANDARD.decode(secret.get("data")?.get(key)?.as_str()?).ok()
-}
-
-/// The decoded value of a Secret's key, if it is text.
-pub fn secret_text(secret: &Value, key: &str) -> Option<String> {
-    String::from_utf8(secret_bytes(secret, key)?).ok()
-}
-
-/// A value for a Secret's `data`.
-pub fn secret_value(bytes: impl AsRef<[u8]>) -> Value {
-    STANDARD.encode(bytes).into()
-}
-
-/// Sets the field at `path`, and creates the objects that lead to it.
-pub fn set(object: &mut Value, path: &[&str], value: Value) {
-    let Some((key, rest)) = path.split_first() else {
-        *object = value;
-        return;
-    };
-
-    if !object.is_object() {
-        *object = Value::Object(serde_json::Map::new());
-    }
-    if let Value::Object(fields) = object {
-        set(fields.entry(*key).or_insert(Value::Null), rest, value);
-    }
-}
 
 /// Removes the fields that are null or an empty list, as the API server does. Empty objects stay, because
 /// they have a meaning in `emptyDir` and in selectors.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use ottla_api::cluster::state_listener_security;
+use ottla_api::json;
 use ottla_api::names::{ADMIN_PORT, CONTROLLER_PORT, HTTP_PORT, REPLICATION_PORT, bootstrap};
 use serde_json::{Value, json};
 
 use crate::field::Field;
 use crate::names;
-use crate::output::{put, resource, text_at};
+use crate::output::{put, resource};
 use crate::validation::validate_broker_config;
 use crate::value::Properties;
 
@@ -312,11 +313,11 @@ fn min_isr_kept(factor: &str) -> String {
 /// `type: none` silences kubectl's warning, so the report has to name these listeners.
 fn report_open_listeners(source: &Field<'_>, spec: &Value) {
     for listener in spec.get("listeners").and_then(Value::as_array).into_iter().flatten() {
-        if text_at(listener, "/authentication/type") == "none" {
+        if json::text(listener, "/authentication/type") == "none" {
             source.report_changed(&format!(
                 "the external listener {} has no authentication, so any client that reaches it can connect. \
                  It got authentication: {{type: none}}",
-                text_at(listener, "/name")
+                json::text(listener, "/name")
             ));
         }
     }

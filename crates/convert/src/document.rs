@@ -4,9 +4,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
+use ottla_api::json;
 use serde_json::Value;
 
-use crate::output::text_at;
 use crate::report::Outcome;
 
 /// A pending finding: its outcome, field path and message.
@@ -48,14 +48,14 @@ impl Document {
     }
 
     pub fn kind(&self) -> &str {
-        text_at(&self.value, "/kind")
+        json::text(&self.value, "/kind")
     }
 
     pub fn name(&self) -> &str {
-        text_at(&self.value, "/metadata/name")
+        json::text(&self.value, "/metadata/name")
     }
 
     pub fn namespace(&self) -> &str {
-        text_at(&self.value, "/metadata/namespace")
+        json::text(&self.value, "/metadata/namespace")
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use ottla_api::json;
 use serde::de::{self, DeserializeSeed, Visitor};
 use serde_json::{Map, Value};
 
 use crate::document::{Document, PendingFinding};
 use crate::field::child_path;
-use crate::output::text_at;
 use crate::report::Outcome;
 use crate::sensitive::{contains_sensitive, is_sensitive};
 use crate::{ConvertError, anchors};
@@ -101,7 +101,7 @@ fn flatten(
     documents: &mut Vec<Document>,
 ) {
     let mut list_path = "";
-    if text_at(&value, "/kind").ends_with("List")
+    if json::text(&value, "/kind").ends_with("List")
         && let Some(items) = value.get_mut("items")
     {
         (value, list_path) = (items.take(), "items");

@@ -32,6 +32,7 @@ mod value;
 
 use std::collections::BTreeSet;
 
+use ottla_api::json;
 use serde_json::Value;
 
 use document::Document;
@@ -176,8 +177,8 @@ pub fn read_objects(input: &Input) -> Result<Vec<Value>, ConvertError> {
 fn check_unique(resources: &[Value]) -> Result<(), ConvertError> {
     let mut seen = BTreeSet::new();
     for resource in resources {
-        let identity @ [kind, _, name] = ["/kind", "/metadata/namespace", "/metadata/name"]
-            .map(|pointer| output::text_at(resource, pointer));
+        let identity @ [kind, _, name] =
+            ["/kind", "/metadata/namespace", "/metadata/name"].map(|pointer| json::text(resource, pointer));
         if !seen.insert(identity) {
             return Err(ConvertError::Duplicate(format!("{kind} {name}")));
         }

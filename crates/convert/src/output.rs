@@ -39,11 +39,6 @@ pub fn merge(target: &mut Value, value: Value) {
     }
 }
 
-/// The string at a JSON pointer, or an empty one.
-pub fn text_at<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
 pub fn yaml(value: &Value) -> String {
     lines(value).join("\n") + "\n"
 }

@@ -1,11 +1,12 @@
 //! Converts the Kubernetes settings common to Strimzi and Bitnami: scheduling, resources and metadata.
 
+use ottla_api::json;
 use ottla_api::names::{BROKER_CONTAINER, CLUSTER, POOL};
 use serde_json::{Map, Value, json};
 
 use crate::Outcome;
 use crate::field::Field;
-use crate::output::{put, text_at};
+use crate::output::put;
 use crate::sensitive::is_sensitive;
 use crate::value::scalar;
 
@@ -60,7 +61,7 @@ pub fn selector_labels(field: &Field<'_>) -> Map<String, Value> {
 
 /// Helm renders only chart values. In a resource the braces are literal, as in Vault's annotations.
 fn is_template(key: &str, entry: &Field<'_>) -> bool {
-    entry.document.kind().is_empty() && (key.contains("{{") || text_at(entry.value, "").contains("{{"))
+    entry.document.kind().is_empty() && (key.contains("{{") || json::text(entry.value, "").contains("{{"))
 }
 
 fn literals(field: &Field<'_>) -> Map<String, Value> {
@@ -180,7 +181,7 @@ fn rewrite_selectors(value: &mut Value, cluster: &str, relabel: Relabel<'_>) {
             let values = expression.get("values").and_then(Value::as_array).into_iter().flatten();
             let values: Vec<_> = values
                 .filter_map(scalar)
-                .map(|old| (relabel(text_at(expression, "/key"), &old), old))
+                .map(|old| (relabel(json::text(expression, "/key"), &old), old))
                 .collect();
             if let Some(key) = values.iter().find_map(|(new, _)| Some(new.as_ref()?.0)) {
                 put(expression, "key", key);
@@ -231,7 +232,7 @@ fn security_context(source: &Field<'_>) -> Value {
 
     for (key, field) in source.entries() {
         match key {
-            "seccompProfile" if text_at(field.value, "/type") != "Localhost" => {
+            "seccompProfile" if json::text(field.value, "/type") != "Localhost" => {
                 field.report_dropped(REPLACED);
             }
             "seccompProfile" | "seLinuxOptions" | "appArmorProfile" | "sysctls" | "supplementalGroups" => {

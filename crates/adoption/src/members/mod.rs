@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::error::Result;
 use crate::findings::Findings;
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::{TOPICS, USERS};
 use crate::plan::{AdoptionPlan, SourceKind};
 use crate::platform::{NodeEndpoint, Platform};
@@ -69,7 +69,7 @@ impl TopicsAndUsers {
                     findings.blockers.insert(format!(
                         "{kind}/{} would be rejected; correct the old resource, or create this one \
                          yourself: {error}",
-                        manifest.name()
+                        json::name(manifest)
                     ));
                 }
             }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{list_strimzi_resources, name_conflict_message, report};
 use crate::error::Result;
 use crate::findings::Findings;
-use crate::json::{Fields, merged};
+use crate::json::{self, merged};
 use crate::kinds::{STRIMZI_TOPICS, TOPICS};
 use crate::plan::AdoptionPlan;
 use crate::platform::{KafkaProperties, NodeEndpoint, Platform};
@@ -25,7 +25,9 @@ pub(super) fn read(
     findings: &mut Findings,
 ) -> Result<Vec<KafkaTopic>> {
     let mut old = list_strimzi_resources(platform, plan, STRIMZI_TOPICS)?;
-    old.retain(|topic| !topic.is_terminating() && topic.annotation(MANAGED_ANNOTATION) != Some("false"));
+    old.retain(|topic| {
+        !json::is_terminating(topic) && json::annotation(topic, MANAGED_ANNOTATION) != Some("false")
+    });
     let old =
         filter_unmigrated(old, &resources::list::<KafkaTopic>(platform, TOPICS)?, plan.name(), findings);
     if old.is_empty() {
@@ -38,21 +40,21 @@ pub(super) fn read(
         let name = topic_name(old);
         let spec = match live.get(name).zip(configs.get(name)) {
             Some((partitions, config)) => live_spec(old, partitions.len() as u64, &config.explicit),
-            None => old.at("/spec").clone(),
+            None => json::at(old, "/spec").clone(),
         };
-        let mut current = old.entries("");
+        let mut current = json::entries(old, "");
         current.insert("spec".to_owned(), merged(&spec, &json!({"topicName": name})));
 
         let mut spec = report(ottla_convert::live::topic(&Value::from(current), plan.name()), findings)?;
         spec.topic_name = Some(name.to_owned());
         spec.deletion_policy = Some(DeletionPolicy::Retain);
-        Some(KafkaTopic::new(old.name(), spec))
+        Some(KafkaTopic::new(json::name(old), spec))
     };
     Ok(old.iter().filter_map(translate).collect())
 }
 
 fn topic_name(old: &Value) -> &str {
-    old.at("/spec/topicName").as_str().unwrap_or(old.name())
+    json::at(old, "/spec/topicName").as_str().unwrap_or(json::name(old))
 }
 
 /// Keeps one Strimzi resource per topic that has no Ottla KafkaTopic yet. A duplicate that Strimzi rejects
@@ -73,20 +75,23 @@ fn filter_unmigrated(
         existing_topics.iter().filter(|topic| is_ours(topic)).map(KafkaTopic::topic_name).collect();
 
     old.sort_by_cached_key(|topic| {
-        (!topic.is_condition_true("Ready"), topic.text("/metadata/creationTimestamp").to_owned())
+        (
+            !json::is_condition_true(topic, "Ready"),
+            json::text(topic, "/metadata/creationTimestamp").to_owned(),
+        )
     });
     old.retain(|resource| {
         let topic = topic_name(resource);
-        match by_name.get(resource.name()) {
+        match by_name.get(json::name(resource)) {
             None if managed_topics.insert(topic.to_owned()) => return true,
             None => {
-                let name = resource.name();
+                let name = json::name(resource);
                 findings
                     .warnings
                     .insert(format!("KafkaTopic/{name} is dropped: another one manages {topic}"));
             }
             Some(false) => {
-                findings.blockers.insert(name_conflict_message(TOPICS, resource.name()));
+                findings.blockers.insert(name_conflict_message(TOPICS, json::name(resource)));
             }
             Some(true) => {}
         }
@@ -99,11 +104,11 @@ fn filter_unmigrated(
 /// stopped.
 fn live_spec(old: &Value, partitions: u64, config: &KafkaProperties) -> Value {
     let live = json!({"partitions": partitions, "config": config});
-    if old.is_generation_observed() || !old.is_condition_true("Ready") {
+    if json::is_generation_observed(old) || !json::is_condition_true(old, "Ready") {
         return live;
     }
-    let partitions = old.at("/spec/partitions").as_u64().max(Some(partitions));
-    merged(&live, &json!({"partitions": partitions, "config": old.entries("/spec/config")}))
+    let partitions = json::at(old, "/spec/partitions").as_u64().max(Some(partitions));
+    merged(&live, &json!({"partitions": partitions, "config": json::entries(old, "/spec/config")}))
 }
 
 #[cfg(test)]

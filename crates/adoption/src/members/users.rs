@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{TopicsAndUsers, list_strimzi_resources, name_conflict_message, report};
 use crate::error::Result;
 use crate::findings::Findings;
-use crate::json::{Fields, merged};
+use crate::json::{self, merged};
 use crate::kinds::{SECRETS, STRIMZI_KAFKAS, STRIMZI_USERS, USERS};
 use crate::plan::AdoptionPlan;
 use crate::platform::Platform;
@@ -53,7 +53,7 @@ pub(super) fn read(
 
     if !result.new_users.is_empty() {
         let secrets =
-            platform.list(SECRETS, "")?.into_iter().map(|secret| (secret.name().to_owned(), secret));
+            platform.list(SECRETS, "")?.into_iter().map(|secret| (json::name(&secret).to_owned(), secret));
         check_credentials(&mut result, plan, &secrets.collect(), findings);
     }
     Ok(result)
@@ -61,27 +61,28 @@ pub(super) fn read(
 
 fn strimzi_users(platform: &dyn Platform, plan: &AdoptionPlan) -> Result<Vec<Value>> {
     let mut users = list_strimzi_resources(platform, plan, STRIMZI_USERS)?;
-    users.retain(|user| !user.is_terminating());
+    users.retain(|user| !json::is_terminating(user));
     if users.is_empty() {
         return Ok(users);
     }
 
     let kafka = platform.get(STRIMZI_KAFKAS, &plan.source.name)?.unwrap_or_default();
-    let prefix = kafka.text("/spec/entityOperator/userOperator/secretPrefix");
+    let prefix = json::text(&kafka, "/spec/entityOperator/userOperator/secretPrefix");
     Ok(users.into_iter().map(|user| with_secret_name(user, prefix)).collect())
 }
 
 /// The status of a new, paused or failed user does not name its Secret.
 fn with_secret_name(user: Value, prefix: &str) -> Value {
-    let has_secret = matches!(user.text("/spec/authentication/type"), "scram-sha-512" | "tls");
-    if !has_secret || user.at("/status/secret").is_string() {
+    let has_secret = matches!(json::text(&user, "/spec/authentication/type"), "scram-sha-512" | "tls");
+    if !has_secret || json::at(&user, "/status/secret").is_string() {
         return user;
     }
-    merged(&user, &json!({"status": {"secret": format!("{prefix}{}", user.name())}}))
+    merged(&user, &json!({"status": {"secret": format!("{prefix}{}", json::name(&user))}}))
 }
 
 pub(crate) fn is_user_secret_of_strimzi(secret: &Value) -> bool {
-    secret.label("strimzi.io/kind") == Some("KafkaUser") && secret.label(USER_CLUSTER_LABEL).is_none()
+    json::label(secret, "strimzi.io/kind") == Some("KafkaUser")
+        && json::label(secret, USER_CLUSTER_LABEL).is_none()
 }
 
 fn bitnami_user(cluster: &str, index: usize, user: &str) -> KafkaUser {
@@ -107,17 +108,17 @@ fn bitnami_user(cluster: &str, index: usize, user: &str) -> KafkaUser {
 
 /// A KafkaUser is named after the old Secret, which can have a prefix.
 fn resource_name(old: &Value) -> &str {
-    old.at("/status/secret").as_str().unwrap_or(old.name())
+    json::at(old, "/status/secret").as_str().unwrap_or(json::name(old))
 }
 
 fn translate(cluster: &str, old: &Value, findings: &mut Findings) -> Option<KafkaUser> {
     let mut spec = report(ottla_convert::live::user(old, cluster), findings)?;
-    spec.user_name = (resource_name(old) != old.name()).then(|| old.name().to_owned());
+    spec.user_name = (resource_name(old) != json::name(old)).then(|| json::name(old).to_owned());
 
-    if !old.is_condition_true("Ready") || !old.is_generation_observed() {
+    if !json::is_condition_true(old, "Ready") || !json::is_generation_observed(old) {
         findings.warnings.insert(format!(
             "KafkaUser/{}: Strimzi has not applied its spec, and the commit grants the access in it",
-            old.name()
+            json::name(old)
         ));
     }
     Some(KafkaUser::new(resource_name(old), spec))
@@ -157,13 +158,16 @@ fn secret_problem(user: &KafkaUser, secrets: &SecretsByName) -> Option<String> {
         user.spec.authentication.as_ref().filter(|auth| auth.type_ != AuthenticationType::TlsExternal)?;
     if let Some(secret) = secrets.get(&user.name_any())
         && !is_user_secret_of_strimzi(secret)
-        && secret.label(USER_CLUSTER_LABEL) != Some(user.spec.cluster.as_str())
+        && json::label(secret, USER_CLUSTER_LABEL) != Some(user.spec.cluster.as_str())
     {
-        return Some(format!("Secret {} exists and does not belong to this user: rename it", secret.name()));
+        return Some(format!(
+            "Secret {} exists and does not belong to this user: rename it",
+            json::name(secret)
+        ));
     }
 
     let source = &authentication.password.as_ref()?.value_from.secret_key_ref;
-    let problem = match secrets.get(&source.name).and_then(|secret| secret.decoded(&source.key)) {
+    let problem = match secrets.get(&source.name).and_then(|secret| json::secret_text(secret, &source.key)) {
         Some(password) if is_valid_password(&password) => return None,
         Some(_) => "is not one line of text: check for a trailing newline",
         None => "does not exist: create it, or delete the user",
@@ -175,7 +179,7 @@ fn lacks_password(user: &KafkaUser, secrets: &SecretsByName) -> bool {
     let is_generated =
         |auth: &Authentication| auth.type_ == AuthenticationType::ScramSha512 && auth.password.is_none();
     user.spec.authentication.as_ref().is_some_and(is_generated)
-        && secrets.get(&user.name_any()).and_then(|secret| secret.decoded("password")).is_none()
+        && secrets.get(&user.name_any()).and_then(|secret| json::secret_text(secret, "password")).is_none()
 }
 
 fn is_valid_password(password: &str) -> bool {

@@ -9,7 +9,7 @@ use super::snapshot::SourceSnapshot;
 use super::{helm, sasl};
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
-use crate::json::{self, Fields};
+use crate::json;
 use crate::kinds::{PDBS, SECRETS, STATEFUL_SETS};
 use crate::plan::{
     AdoptionPlan, ReversibleChange, SourceCluster, SourceKind, never_prune_patch, operator_labels,
@@ -43,7 +43,7 @@ const DROPPED_CONTAINER_FIELDS: [&str; 8] = [
 pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
     let sets = platform.list(STATEFUL_SETS, STATEFUL_SET_SELECTOR)?;
     let releases: BTreeSet<_> =
-        sets.iter().filter_map(|set| set.label("app.kubernetes.io/instance")).collect();
+        sets.iter().filter_map(|set| json::label(set, "app.kubernetes.io/instance")).collect();
     Ok(releases
         .into_iter()
         .map(|release| SourceCluster { kind: SourceKind::Bitnami, name: release.to_owned() })
@@ -65,17 +65,22 @@ pub(super) fn read_snapshot(
 
     let mut nodes = Vec::new();
     for set in &sets {
-        let pool =
-            if set.label("app.kubernetes.io/component") == Some("broker") { "broker" } else { "controller" };
-        for ordinal in 0..set.at("/spec/replicas").as_u64().unwrap_or(1) {
-            let node = SourceNode::read(platform, &format!("{}-{ordinal}", set.name()), CONFIG_FILE)?;
-            if node.pod.label("controller-revision-hash") != set.at("/status/updateRevision").as_str() {
+        let pool = if json::label(set, "app.kubernetes.io/component") == Some("broker") {
+            "broker"
+        } else {
+            "controller"
+        };
+        for ordinal in 0..json::at(set, "/spec/replicas").as_u64().unwrap_or(1) {
+            let node = SourceNode::read(platform, &format!("{}-{ordinal}", json::name(set)), CONFIG_FILE)?;
+            if json::label(&node.pod, "controller-revision-hash")
+                != json::at(set, "/status/updateRevision").as_str()
+            {
                 return fail_precondition(format!(
                     "pod {} has an outdated template: finish the rolling restart",
-                    node.pod.name()
+                    json::name(&node.pod)
                 ));
             }
-            nodes.push(SourceNode { workload: set.name().to_owned(), pool: pool.to_owned(), ..node });
+            nodes.push(SourceNode { workload: json::name(set).to_owned(), pool: pool.to_owned(), ..node });
         }
     }
 
@@ -97,8 +102,8 @@ pub(super) fn extend_plan(
         let retain = json!({"whenDeleted": "Retain", "whenScaled": "Retain"});
         let patch = json!({"spec": {"persistentVolumeClaimRetentionPolicy": retain}});
         plan.temporary_patches.push(ReversibleChange::new(STATEFUL_SETS, set, patch));
-        plan.write_protected_objects.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
-        plan.objects_to_delete.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
+        plan.write_protected_objects.push((STATEFUL_SETS.to_owned(), json::name(set).to_owned()));
+        plan.objects_to_delete.push((STATEFUL_SETS.to_owned(), json::name(set).to_owned()));
     }
 
     let selector = snapshot.selector(&plan.source);
@@ -106,14 +111,14 @@ pub(super) fn extend_plan(
     for pdb in platform.list(PDBS, &selector)? {
         let patch = json!({"spec": {"maxUnavailable": 0, "minAvailable": null}});
         plan.temporary_patches.push(ReversibleChange::new(PDBS, &pdb, patch));
-        plan.write_protected_objects.push((PDBS.to_owned(), pdb.name().to_owned()));
+        plan.write_protected_objects.push((PDBS.to_owned(), json::name(&pdb).to_owned()));
     }
 
     let secrets = platform.list(SECRETS, &selector)?;
     plan.ownership_patches
         .extend(secrets.iter().map(|secret| ReversibleChange::new(SECRETS, secret, never_prune_patch())));
     plan.write_protected_objects
-        .extend(secrets.iter().map(|secret| (SECRETS.to_owned(), secret.name().to_owned())));
+        .extend(secrets.iter().map(|secret| (SECRETS.to_owned(), json::name(secret).to_owned())));
     import_sasl_credentials(platform, snapshot, plan, findings)
 }
 
@@ -152,29 +157,38 @@ pub(super) fn sasl_secret(cluster: &str) -> String {
 
 /// Lists only names, because an environment variable can contain a password.
 fn dropped_settings(node: &SourceNode) -> Vec<String> {
-    let pod = node.pod.at("/spec");
+    let pod = json::at(&node.pod, "/spec");
     let pod_fields = DROPPED_POD_FIELDS.into_iter().filter(|field| pod.get(field).is_some());
     let container_fields =
         DROPPED_CONTAINER_FIELDS.into_iter().filter(|field| node.container().get(field).is_some());
     let has_logs = |volume: &Value| {
-        node.volumes
-            .iter()
-            .any(|log_volume| volume.at("/persistentVolumeClaim/claimName") == log_volume.pvc.name())
+        node.volumes.iter().any(|log_volume| {
+            json::at(volume, "/persistentVolumeClaim/claimName") == json::name(&log_volume.pvc)
+        })
     };
 
     let lists: [(&str, Vec<&str>); 4] = [
         ("fields", pod_fields.chain(container_fields).collect()),
         (
             "init containers",
-            pod.items("/initContainers").iter().map(|container| container.text("/name")).collect(),
+            json::items(pod, "/initContainers")
+                .iter()
+                .map(|container| json::text(container, "/name"))
+                .collect(),
         ),
-        ("variables", node.container().items("/env").iter().map(|variable| variable.text("/name")).collect()),
+        (
+            "variables",
+            json::items(node.container(), "/env")
+                .iter()
+                .map(|variable| json::text(variable, "/name"))
+                .collect(),
+        ),
         (
             "volumes",
-            pod.items("/volumes")
+            json::items(pod, "/volumes")
                 .iter()
                 .filter(|volume| !has_logs(volume))
-                .map(|volume| volume.text("/name"))
+                .map(|volume| json::text(volume, "/name"))
                 .collect(),
         ),
     ];

@@ -11,7 +11,7 @@ use super::snapshot::SourceSnapshot;
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
 use crate::health;
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::{
     ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, HPAS, NETWORK_POLICIES, PODS, PVCS, SECRETS,
     STRIMZI_TOPICS, STRIMZI_USERS, VPAS,
@@ -117,8 +117,8 @@ pub(super) fn kubernetes(
 ) -> Result<()> {
     let mut seen = BTreeSet::new();
     for pvc in snapshot.nodes.iter().flat_map(|node| &node.volumes).map(|volume| &volume.pvc) {
-        let name = pvc.name();
-        if !seen.insert(name) || *pvc.at("/spec/accessModes") != json!(["ReadWriteOnce"]) {
+        let name = json::name(pvc);
+        if !seen.insert(name) || *json::at(pvc, "/spec/accessModes") != json!(["ReadWriteOnce"]) {
             findings
                 .blockers
                 .insert(format!("PVC {name} is shared, or is not ReadWriteOnce: {USE_MIRRORMAKER}"));
@@ -128,10 +128,10 @@ pub(super) fn kubernetes(
     for (kind, field) in [(HPAS, "/spec/scaleTargetRef/name"), (VPAS, "/spec/targetRef/name")] {
         let is_target =
             |name: &str| snapshot.nodes.iter().any(|node| node.workload == name || node.pool == name);
-        for scaler in platform.list(kind, "")?.iter().filter(|scaler| is_target(scaler.text(field))) {
+        for scaler in platform.list(kind, "")?.iter().filter(|scaler| is_target(json::text(scaler, field))) {
             findings
                 .blockers
-                .insert(format!("{kind}/{} would restart or scale the nodes: delete it", scaler.name()));
+                .insert(format!("{kind}/{} would restart or scale the nodes: delete it", json::name(scaler)));
         }
     }
 
@@ -143,7 +143,7 @@ pub(super) fn kubernetes(
         if let Some(object) = platform.list(kind, &format!("{CLUSTER_LABEL}={}", snapshot.name))?.first() {
             findings.blockers.insert(format!(
                 "{kind}/{} belongs to an earlier KafkaCluster {}: choose another name with --kafka",
-                object.name(),
+                json::name(object),
                 snapshot.name
             ));
         }
@@ -154,13 +154,13 @@ pub(super) fn kubernetes(
 fn gitops_problem(object: &Value) -> Option<String> {
     let tracking_key = GITOPS_TRACKING_KEYS
         .into_iter()
-        .find(|key| object.label(key).or(object.annotation(key)).is_some())?;
-    (object.annotation(SYNC_SUSPENDED) != Some("true")).then(|| {
+        .find(|key| json::label(object, key).or(json::annotation(object, key)).is_some())?;
+    (json::annotation(object, SYNC_SUSPENDED) != Some("true")).then(|| {
         format!(
             "{} {} has {tracking_key}, so Argo CD or Flux would undo the adoption: suspend its sync, and then annotate \
              it with {SYNC_SUSPENDED}=true",
-            object.text("/kind"),
-            object.name()
+            json::text(object, "/kind"),
+            json::name(object)
         )
     })
 }
@@ -197,10 +197,10 @@ pub(super) fn admission(
     }
 
     for secret in &plan.secrets {
-        if platform.get(SECRETS, secret.name())?.is_some() {
+        if platform.get(SECRETS, json::name(secret))?.is_some() {
             findings
                 .blockers
-                .insert(format!("Secret {} exists: choose another name with --kafka", secret.name()));
+                .insert(format!("Secret {} exists: choose another name with --kafka", json::name(secret)));
         }
     }
     if !findings.blockers.is_empty() {

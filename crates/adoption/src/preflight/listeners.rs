@@ -15,7 +15,7 @@ use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::services;
 use super::snapshot::SourceSnapshot;
 use crate::findings::Findings;
-use crate::json::Fields;
+use crate::json;
 
 const RESERVED_PORTS: [i32; 4] =
     [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::HTTP_PORT, names::ADMIN_PORT];
@@ -124,20 +124,21 @@ fn authentication(node: &SourceNode, name: &str) -> Result<Option<Authentication
 
 /// The user's own server certificate on a Strimzi listener.
 fn certificate(snapshot: &SourceSnapshot, port: u16) -> Result<Option<String>, String> {
-    let listener =
-        snapshot.kafka.items("/spec/kafka/listeners").iter().find(|listener| listener.at("/port") == port);
+    let listener = json::items(&snapshot.kafka, "/spec/kafka/listeners")
+        .iter()
+        .find(|listener| json::at(listener, "/port") == port);
     let listener = listener.unwrap_or(&Value::Null);
-    if listener.at("/authentication/type") == "custom" {
+    if json::at(listener, "/authentication/type") == "custom" {
         return Err("has custom authentication, which cannot be adopted: remove it first".to_owned());
     }
 
-    let custom_cert = listener.at("/configuration/brokerCertChainAndKey");
+    let custom_cert = json::at(listener, "/configuration/brokerCertChainAndKey");
     if !custom_cert.is_null()
-        && (custom_cert.at("/certificate") != "tls.crt" || custom_cert.at("/key") != "tls.key")
+        && (json::at(custom_cert, "/certificate") != "tls.crt" || json::at(custom_cert, "/key") != "tls.key")
     {
         return Err("needs its certificate under the keys tls.crt and tls.key: rename them first".to_owned());
     }
-    Ok(custom_cert.at("/secretName").as_str().map(str::to_owned))
+    Ok(json::at(custom_cert, "/secretName").as_str().map(str::to_owned))
 }
 
 fn set_type_and_addresses(
@@ -152,17 +153,19 @@ fn set_type_and_addresses(
     };
     let per_broker_services: Vec<_> = snapshot.brokers().filter_map(service_of).collect();
     let service = per_broker_services.first().copied().unwrap_or(&Value::Null);
-    let type_ = match service.text("/spec/type") {
+    let type_ = match json::text(service, "/spec/type") {
         "NodePort" => ListenerType::Nodeport,
         // The class is not copied, and the default load balancer may be a public one.
-        "LoadBalancer" if service.at("/spec/loadBalancerClass").is_null() => ListenerType::Loadbalancer,
+        "LoadBalancer" if json::at(service, "/spec/loadBalancerClass").is_null() => {
+            ListenerType::Loadbalancer
+        }
         "" => ListenerType::Internal,
         _ => ListenerType::ClusterIp,
     };
     listener.type_ = type_;
     if type_ != ListenerType::ClusterIp {
         listener.external_traffic_policy =
-            ExternalTrafficPolicy::deserialize(service.at("/spec/externalTrafficPolicy")).ok();
+            ExternalTrafficPolicy::deserialize(json::at(service, "/spec/externalTrafficPolicy")).ok();
     }
     if type_ == ListenerType::Loadbalancer {
         listener.metadata.annotations = load_balancer_annotations(service, &per_broker_services);
@@ -172,15 +175,18 @@ fn set_type_and_addresses(
         let advertised_address = node.addresses("advertised.listeners").find(|address| address.0 == name);
         let (_, host, port) =
             advertised_address.ok_or("is not advertised by every broker: advertise it first")?;
-        let node_address =
-            node.kube_node.items("/status/addresses").iter().find(|address| address.at("/address") == host);
-        if node.pod.at("/status/podIP") == host || (node_address.is_some() && type_ == ListenerType::Internal)
+        let node_address = json::items(&node.kube_node, "/status/addresses")
+            .iter()
+            .find(|address| json::at(address, "/address") == host);
+        if json::at(&node.pod, "/status/podIP") == host
+            || (node_address.is_some() && type_ == ListenerType::Internal)
         {
             return Err("advertises pod or host ports, which cannot be kept: use a Service first".to_owned());
         }
         // A Kubernetes node address is not pinned, because it changes when the pod is rescheduled.
-        let node_address =
-            node_address.filter(|_| type_ == ListenerType::Nodeport).map(|address| address.at("/type"));
+        let node_address = node_address
+            .filter(|_| type_ == ListenerType::Nodeport)
+            .map(|address| json::at(address, "/type"));
         if let Some(address_type) = node_address.and_then(|value| AddressType::deserialize(value).ok())
             && !listener.preferred_address_types.contains(&address_type)
         {
@@ -201,15 +207,15 @@ fn set_type_and_addresses(
 /// Copies the shared annotations and source ranges, so that a new broker's load balancer is equally
 /// restricted.
 fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String, String> {
-    let mut annotations = service.entries("/metadata/annotations");
+    let mut annotations = json::entries(service, "/metadata/annotations");
     annotations.retain(|key, value| {
         let is_tool_annotation =
             ["helm.sh/", "kubectl.", "external-dns.", "argocd."].iter().any(|marker| key.contains(marker));
-        !is_tool_annotation && all.iter().all(|other| other.annotation(key) == value.as_str())
+        !is_tool_annotation && all.iter().all(|other| json::annotation(other, key) == value.as_str())
     });
 
     let ranges: Vec<_> =
-        service.items("/spec/loadBalancerSourceRanges").iter().filter_map(Value::as_str).collect();
+        json::items(service, "/spec/loadBalancerSourceRanges").iter().filter_map(Value::as_str).collect();
     if !ranges.is_empty() {
         annotations.insert(
             "service.beta.kubernetes.io/load-balancer-source-ranges".to_owned(),
@@ -217,24 +223,26 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
         );
     }
 
-    annotations.into_iter().map(|(key, value)| (key, value.text("").to_owned())).collect()
+    annotations.into_iter().map(|(key, value)| (key, json::text(&value, "").to_owned())).collect()
 }
 
 /// The peers that the existing NetworkPolicies allow to reach a port. An empty list allows all.
 fn allowed_peers(snapshot: &SourceSnapshot, port: u16) -> Result<Vec<Peer>, String> {
     let node = &snapshot.broker;
     let covers = |rule_port: &Value| {
-        let first = node.port_number(rule_port.at("/port"));
-        let last = node.port_number(rule_port.at("/endPort"));
-        rule_port.at("/port").is_null()
+        let first = node.port_number(json::at(rule_port, "/port"));
+        let last = node.port_number(json::at(rule_port, "/endPort"));
+        json::at(rule_port, "/port").is_null()
             || first.is_some_and(|first| (first..=last.unwrap_or(first)).contains(&port))
     };
-    let rules = snapshot.policies_of(node, "Ingress").flat_map(|policy| policy.items("/spec/ingress"));
+    let rules = snapshot.policies_of(node, "Ingress").flat_map(|policy| json::items(policy, "/spec/ingress"));
     let rules: Vec<_> = rules
-        .filter(|rule| rule.items("/ports").is_empty() || rule.items("/ports").iter().any(covers))
+        .filter(|rule| {
+            json::items(rule, "/ports").is_empty() || json::items(rule, "/ports").iter().any(covers)
+        })
         .collect();
     if snapshot.policies_of(node, "Ingress").next().is_none()
-        || rules.iter().any(|rule| rule.items("/from").is_empty())
+        || rules.iter().any(|rule| json::items(rule, "/from").is_empty())
     {
         return Ok(Vec::new());
     }
@@ -243,7 +251,7 @@ fn allowed_peers(snapshot: &SourceSnapshot, port: u16) -> Result<Vec<Peer>, Stri
     let match_labels = [(names::CLUSTER.to_owned(), snapshot.name.clone())].into();
     let kafka_pods = Selector { match_labels, ..Selector::default() };
     let mut peers = vec![Peer { pod_selector: Some(kafka_pods), ..Peer::default() }];
-    for peer in rules.iter().flat_map(|rule| rule.items("/from")) {
+    for peer in rules.iter().flat_map(|rule| json::items(rule, "/from")) {
         let unreadable = |error| format!("has an unsupported peer in a NetworkPolicy; remove it: {error}");
         peers.push(Peer::deserialize(peer).map_err(unreadable)?.masked());
     }

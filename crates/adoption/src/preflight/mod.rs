@@ -26,7 +26,7 @@ use serde_json::Value;
 
 use crate::error::{Result, fail_precondition};
 pub use crate::findings::Findings;
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::{CLUSTERS, CONFIG_MAPS, NETWORK_POLICIES, PDBS, PVCS, SERVICES};
 use crate::members::TopicsAndUsers;
 use crate::plan::{AdoptionPlan, PlannedNode, SourceCluster, SourceKind};
@@ -79,7 +79,7 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
             } else {
                 &mut plan.objects_to_delete
             };
-            list.push((kind.to_owned(), object.name().to_owned()));
+            list.push((kind.to_owned(), json::name(&object).to_owned()));
         }
     }
 
@@ -98,11 +98,11 @@ fn common_plan(source: &SourceCluster, snapshot: &SourceSnapshot, findings: &mut
         id: node.id,
         is_broker: node.is_broker(),
         is_controller: node.is_controller(),
-        old_pod: node.pod.name().to_owned(),
-        old_pod_uid: node.pod.text("/metadata/uid").to_owned(),
+        old_pod: json::name(&node.pod).to_owned(),
+        old_pod_uid: json::text(&node.pod, "/metadata/uid").to_owned(),
         old_host: node.host(),
         name: node.new_name(&snapshot.name),
-        pvc_names: node.volumes.iter().map(|volume| volume.pvc.name().to_owned()).collect(),
+        pvc_names: node.volumes.iter().map(|volume| json::name(&volume.pvc).to_owned()).collect(),
         workload: node.workload.clone(),
         manifest: Value::Null,
         services: services::of_node(snapshot, node)
@@ -113,7 +113,7 @@ fn common_plan(source: &SourceCluster, snapshot: &SourceSnapshot, findings: &mut
     let nodes: Vec<_> = snapshot.nodes.iter().map(plan_node).collect();
     let pvcs = nodes.iter().flat_map(|node| &node.pvc_names).map(|name| (PVCS.to_owned(), name.clone()));
     let all_services =
-        snapshot.services.iter().map(|service| (SERVICES.to_owned(), service.name().to_owned()));
+        snapshot.services.iter().map(|service| (SERVICES.to_owned(), json::name(service).to_owned()));
 
     AdoptionPlan {
         source: source.clone(),
@@ -148,7 +148,7 @@ fn cluster(snapshot: &SourceSnapshot, findings: &mut Findings) -> KafkaCluster {
         controller_listener: snapshot.controller_listener.name.clone(),
         replication_listener: snapshot.replication_listener.name.clone(),
         static_quorum: snapshot.has_static_quorum(),
-        strimzi_cluster: (!snapshot.kafka.is_null()).then(|| snapshot.kafka.name().to_owned()),
+        strimzi_cluster: (!snapshot.kafka.is_null()).then(|| json::name(&snapshot.kafka).to_owned()),
         sasl_secret: snapshot.kafka.is_null().then(|| bitnami::sasl_secret(&snapshot.name)),
         nodes: pools::adopted_nodes(snapshot, findings),
     };
@@ -179,6 +179,6 @@ fn cluster(snapshot: &SourceSnapshot, findings: &mut Findings) -> KafkaCluster {
     };
 
     let mut cluster = KafkaCluster::new(&snapshot.name, spec);
-    cluster.metadata.namespace = Some(snapshot.broker.pod.text("/metadata/namespace").to_owned());
+    cluster.metadata.namespace = Some(json::text(&snapshot.broker.pod, "/metadata/namespace").to_owned());
     cluster
 }

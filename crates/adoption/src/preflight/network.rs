@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::node::SourceNode;
 use super::snapshot::{SourceSnapshot, matches};
 use crate::findings::Findings;
-use crate::json::{Fields, merged};
+use crate::json::{self, merged};
 use crate::kinds::{NETWORK_POLICIES, PODS};
 use crate::plan::{CLUSTER_LABEL, operator_labels, pod_selector};
 use crate::platform::Platform;
@@ -27,8 +27,8 @@ pub(super) fn check(platform: &dyn Platform, snapshot: &SourceSnapshot, findings
         findings.blockers.insert(format!(
             "NetworkPolicy {}/{} allows egress only to the old pods' labels: add a peer with \
              {CLUSTER_LABEL}={cluster} to that rule",
-            policy.text("/metadata/namespace"),
-            policy.name()
+            json::text(policy, "/metadata/namespace"),
+            json::name(policy)
         ));
     }
 
@@ -40,8 +40,8 @@ pub(super) fn check(platform: &dyn Platform, snapshot: &SourceSnapshot, findings
     let dns = platform.list_all_namespaces(PODS, "k8s-app=kube-dns").unwrap_or_default();
     if dns
         .iter()
-        .flat_map(|pod| pod.items("/spec/containers"))
-        .any(|container| container.at("/name") == "kubedns")
+        .flat_map(|pod| json::items(pod, "/spec/containers"))
+        .any(|container| json::at(container, "/name") == "kubedns")
     {
         findings.blockers.insert(
             "kube-dns runs in this Kubernetes cluster, and cannot serve the old broker names from \
@@ -55,22 +55,21 @@ pub(super) fn check(platform: &dyn Platform, snapshot: &SourceSnapshot, findings
 fn blocks_new_pod(policy: &Value, old: &Value, cluster: &str) -> bool {
     let new =
         json!({"metadata": {"labels": merged(&operator_labels(cluster), &pod_selector(cluster, None))}});
-    let is_local = policy.at("/metadata/namespace") == old.at("/metadata/namespace");
+    let is_local = json::at(policy, "/metadata/namespace") == json::at(old, "/metadata/namespace");
     let admits = |rule: &Value, pod| {
-        rule.items("/to").iter().any(|peer| {
+        json::items(rule, "/to").iter().any(|peer| {
             let selected_namespace =
-                peer.at("/namespaceSelector/matchLabels").get("kubernetes.io/metadata.name");
+                json::at(peer, "/namespaceSelector/matchLabels").get("kubernetes.io/metadata.name");
             let may_match_namespace = match peer.get("namespaceSelector") {
                 None => is_local && peer.get("ipBlock").is_none(),
-                Some(_) => {
-                    selected_namespace.is_none_or(|namespace| namespace == old.at("/metadata/namespace"))
-                }
+                Some(_) => selected_namespace
+                    .is_none_or(|namespace| namespace == json::at(old, "/metadata/namespace")),
             };
-            may_match_namespace && matches(peer.at("/podSelector"), pod)
+            may_match_namespace && matches(json::at(peer, "/podSelector"), pod)
         })
     };
 
-    policy.items("/spec/egress").iter().any(|rule| admits(rule, old) && !admits(rule, &new))
+    json::items(policy, "/spec/egress").iter().any(|rule| admits(rule, old) && !admits(rule, &new))
 }
 
 fn node_problem(snapshot: &SourceSnapshot, node: &SourceNode) -> Option<String> {
@@ -81,9 +80,10 @@ fn node_problem(snapshot: &SourceSnapshot, node: &SourceNode) -> Option<String> 
         );
     }
 
-    let policy = snapshot.policies_of(node, "Egress").next()?.name();
-    let mut rules = snapshot.policies_of(node, "Egress").flat_map(|policy| policy.items("/spec/egress"));
-    (!rules.any(|rule| rule.items("/to").is_empty() && rule.items("/ports").is_empty())).then(|| {
+    let policy = json::name(snapshot.policies_of(node, "Egress").next()?);
+    let mut rules =
+        snapshot.policies_of(node, "Egress").flat_map(|policy| json::items(policy, "/spec/egress"));
+    (!rules.any(|rule| json::items(rule, "/to").is_empty() && json::items(rule, "/ports").is_empty())).then(|| {
         format!(
             "NetworkPolicy {policy} restricts the nodes' egress: allow all egress of old and new pods first"
         )

@@ -5,7 +5,7 @@ use ottla_api::names;
 use serde_json::Value;
 
 use crate::error::{AdoptionError, Result, fail_precondition};
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::{NODES, PODS, PVCS};
 use crate::plan::InterNodeListener;
 use crate::platform::{EffectiveConfig, KafkaProperties, NodeEndpoint, Platform};
@@ -44,8 +44,9 @@ pub(super) struct SourceVolume {
 
 impl SourceNode {
     pub fn read(platform: &dyn Platform, name: &str, config_path: &str) -> Result<Self> {
-        let Some(pod) =
-            platform.get(PODS, name)?.filter(|pod| pod.is_condition_true("Ready") && !pod.is_terminating())
+        let Some(pod) = platform
+            .get(PODS, name)?
+            .filter(|pod| json::is_condition_true(pod, "Ready") && !json::is_terminating(pod))
         else {
             return fail_precondition(format!(
                 "pod {name} is not ready: adopt the cluster when all its nodes are healthy"
@@ -60,7 +61,7 @@ impl SourceNode {
         }
 
         let id = |flag| number(name, "user ID", &platform.exec(name, &["id", flag])?);
-        let kube_node = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
+        let kube_node = platform.get(NODES, json::text(&pod, "/spec/nodeName"))?.unwrap_or_default();
         let mut node =
             Self { pod, static_config, uid_gid: (id("-u")?, id("-g")?), kube_node, ..Self::default() };
         let directories = (0..).zip(node.log_directories()?);
@@ -121,7 +122,12 @@ impl SourceNode {
     /// The pod's DNS name, without the cluster domain.
     pub fn host(&self) -> String {
         let pod = &self.pod;
-        format!("{}.{}.{}.svc", pod.name(), pod.text("/spec/subdomain"), pod.text("/metadata/namespace"))
+        format!(
+            "{}.{}.{}.svc",
+            json::name(pod),
+            json::text(pod, "/spec/subdomain"),
+            json::text(pod, "/metadata/namespace")
+        )
     }
 
     pub fn new_name(&self, cluster: &str) -> String {
@@ -129,26 +135,23 @@ impl SourceNode {
     }
 
     pub fn container(&self) -> &Value {
-        self.pod
-            .items("/spec/containers")
+        json::items(&self.pod, "/spec/containers")
             .iter()
-            .find(|container| container.at("/name") == "kafka")
+            .find(|container| json::at(container, "/name") == "kafka")
             .unwrap_or(&Value::Null)
     }
 
     /// The number of a port that a Service or NetworkPolicy gives by name or by number.
     pub fn port_number(&self, port: &Value) -> Option<u16> {
-        let named = self
-            .container()
-            .items("/ports")
+        let named = json::items(self.container(), "/ports")
             .iter()
-            .find(|declared| port.is_string() && declared.at("/name") == port);
-        named.map_or(port, |declared| declared.at("/containerPort")).as_u64()?.try_into().ok()
+            .find(|declared| port.is_string() && json::at(declared, "/name") == port);
+        named.map_or(port, |declared| json::at(declared, "/containerPort")).as_u64()?.try_into().ok()
     }
 
     pub fn endpoint(&self, listener: &InterNodeListener) -> NodeEndpoint {
         NodeEndpoint {
-            pod: self.pod.name().to_owned(),
+            pod: json::name(&self.pod).to_owned(),
             port: listener.port,
             credentials: listener.credentials.clone(),
         }
@@ -159,7 +162,7 @@ impl SourceNode {
         let mut all: Vec<_> = self.list(key).map(|directory| directory.trim_end_matches('/')).collect();
         let metadata = self.get("metadata.log.dir").trim_end_matches('/');
         if !metadata.is_empty() && !all.contains(&metadata) {
-            let pod = self.pod.name();
+            let pod = json::name(&self.pod);
             return fail_precondition(format!(
                 "pod {pod}: metadata.log.dir is not one of log.dirs: {USE_MIRRORMAKER}"
             ));
@@ -170,13 +173,13 @@ impl SourceNode {
     }
 
     fn volume(&self, platform: &dyn Platform, id: i32, directory: &str) -> Result<SourceVolume> {
-        let pod = self.pod.name();
+        let pod = json::name(&self.pod);
         let Some((pvc, path)) = self.pvc_and_path(directory) else {
             return fail_precondition(format!(
                 "pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"
             ));
         };
-        let Some(pvc) = platform.get(PVCS, pvc)?.filter(|pvc| !pvc.is_terminating()) else {
+        let Some(pvc) = platform.get(PVCS, pvc)?.filter(|pvc| !json::is_terminating(pvc)) else {
             return fail_precondition(format!(
                 "PVC {pvc} is being deleted: let Kafka rebuild pod {pod} first"
             ));
@@ -204,19 +207,18 @@ impl SourceNode {
     /// The PVC of a directory, and its path there.
     fn pvc_and_path(&self, directory: &str) -> Option<(&str, String)> {
         let with_relative_path = |mount| {
-            Some((
-                mount,
-                std::path::Path::new(directory).strip_prefix(Value::text(mount, "/mountPath")).ok()?,
-            ))
+            Some((mount, std::path::Path::new(directory).strip_prefix(json::text(mount, "/mountPath")).ok()?))
         };
-        let mounts = self.container().items("/volumeMounts").iter().filter_map(with_relative_path);
+        let mounts = json::items(self.container(), "/volumeMounts").iter().filter_map(with_relative_path);
         let (mount, rest) = mounts.min_by_key(|(_, rest)| rest.as_os_str().len())?;
 
-        let volume =
-            self.pod.items("/spec/volumes").iter().find(|volume| volume.at("/name") == mount.at("/name"))?;
-        let path = format!("{}/{}", mount.text("/subPath"), rest.display()).trim_matches('/').to_owned();
-        let is_usable = !path.is_empty() && mount.at("/subPathExpr").is_null();
-        is_usable.then_some((volume.at("/persistentVolumeClaim/claimName").as_str()?, path))
+        let volume = json::items(&self.pod, "/spec/volumes")
+            .iter()
+            .find(|volume| json::at(volume, "/name") == json::at(mount, "/name"))?;
+        let path =
+            format!("{}/{}", json::text(mount, "/subPath"), rest.display()).trim_matches('/').to_owned();
+        let is_usable = !path.is_empty() && json::at(mount, "/subPathExpr").is_null();
+        is_usable.then_some((json::at(volume, "/persistentVolumeClaim/claimName").as_str()?, path))
     }
 }
 

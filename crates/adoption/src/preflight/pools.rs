@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::node::{SourceNode, SourceVolume};
 use super::snapshot::{SourceSnapshot, matches};
 use crate::findings::Findings;
-use crate::json::{Fields, merged, without_nulls};
+use crate::json::{self, merged, without_nulls};
 use crate::kinds::PVCS;
 use crate::plan::{CLUSTER_LABEL, ReversibleChange, never_prune_patch, operator_labels};
 
@@ -40,10 +40,11 @@ pub(super) fn node_pools(snapshot: &SourceSnapshot, findings: &mut Findings) -> 
             ));
         }
 
-        for sidecar in
-            node.pod.items("/spec/containers").iter().filter(|container| *container != node.container())
+        for sidecar in json::items(&node.pod, "/spec/containers")
+            .iter()
+            .filter(|container| *container != node.container())
         {
-            findings.warnings.insert(format!("the sidecar {} is dropped", sidecar.text("/name")));
+            findings.warnings.insert(format!("the sidecar {} is dropped", json::text(sidecar, "/name")));
         }
     }
 
@@ -53,8 +54,9 @@ pub(super) fn node_pools(snapshot: &SourceSnapshot, findings: &mut Findings) -> 
 fn node_pool(snapshot: &SourceSnapshot, node: &SourceNode, replicas: i32) -> NodePool {
     let volume = |volume: &SourceVolume| Volume {
         id: volume.id,
-        size: volume.pvc.text("/spec/resources/requests/storage").to_owned(),
-        class: Some(volume.pvc.text("/spec/storageClassName").to_owned()).filter(|class| !class.is_empty()),
+        size: json::text(&volume.pvc, "/spec/resources/requests/storage").to_owned(),
+        class: Some(json::text(&volume.pvc, "/spec/storageClassName").to_owned())
+            .filter(|class| !class.is_empty()),
         auto_grow: None,
     };
     let storage = Storage {
@@ -66,7 +68,7 @@ fn node_pool(snapshot: &SourceSnapshot, node: &SourceNode, replicas: i32) -> Nod
     };
 
     let roles = [node.is_broker().then_some(Role::Broker), node.is_controller().then_some(Role::Controller)];
-    let resources = Resources::deserialize(node.container().at("/resources")).ok();
+    let resources = Resources::deserialize(json::at(node.container(), "/resources")).ok();
     NodePool {
         name: node.pool.clone(),
         roles: roles.into_iter().flatten().collect(),
@@ -83,28 +85,28 @@ fn node_pool(snapshot: &SourceSnapshot, node: &SourceNode, replicas: i32) -> Nod
 
 /// The old scheduling rules, and the UID and GID that own the data files.
 fn pod_spec(snapshot: &SourceSnapshot, node: &SourceNode) -> Value {
-    let mut fields = node.pod.entries("/spec");
+    let mut fields = json::entries(&node.pod, "/spec");
     fields.retain(|key, _| SCHEDULING_FIELDS.contains(&key.as_str()));
     let mut spec = Value::from(fields);
     rewrite_selectors(&mut spec, &snapshot.name, &snapshot.nodes);
 
     // New pods must also avoid the old ones that are left.
-    for (key, old) in node.pod.entries("/spec/affinity/podAntiAffinity") {
+    for (key, old) in json::entries(&node.pod, "/spec/affinity/podAntiAffinity") {
         if let Some(Value::Array(terms)) = spec.pointer_mut(&format!("/affinity/podAntiAffinity/{key}")) {
             let replaced: Vec<_> =
-                old.items("").iter().filter(|term| !terms.contains(term)).cloned().collect();
+                json::items(&old, "").iter().filter(|term| !terms.contains(term)).cloned().collect();
             terms.extend(replaced);
         }
     }
 
     let (user, group) = node.uid_gid;
-    let context = node.pod.at("/spec/securityContext");
+    let context = json::at(&node.pod, "/spec/securityContext");
     let ids = json!({
         "runAsUser": user,
         "runAsGroup": group,
         "runAsNonRoot": user != 0,
-        "fsGroup": context.at("/fsGroup").as_i64().unwrap_or(group),
-        "supplementalGroups": context.at("/supplementalGroups"),
+        "fsGroup": json::at(context, "/fsGroup").as_i64().unwrap_or(group),
+        "supplementalGroups": json::at(context, "/supplementalGroups"),
     });
     merged(&spec, &json!({"securityContext": ids}))
 }
@@ -135,7 +137,7 @@ pub(super) fn adopted_nodes(snapshot: &SourceSnapshot, findings: &mut Findings) 
     let to_adopted_node = |node: &SourceNode| {
         let controller = node.is_controller().then(|| controller_host(snapshot, node));
         if let Some(host) =
-            controller.as_ref().filter(|host| !host.starts_with(&format!("{}.", node.pod.name())))
+            controller.as_ref().filter(|host| !host.starts_with(&format!("{}.", json::name(&node.pod))))
         {
             findings
                 .blockers
@@ -150,15 +152,15 @@ pub(super) fn adopted_nodes(snapshot: &SourceSnapshot, findings: &mut Findings) 
         let names: BTreeSet<_> = node.certificate_names.iter().chain(&controller).cloned().collect();
         let volume = |volume: &SourceVolume| AdoptedVolume {
             id: volume.id,
-            claim: volume.pvc.name().to_owned(),
+            claim: json::name(&volume.pvc).to_owned(),
             path: volume.path.clone(),
         };
         AdoptedNode {
             id: node.id,
             pool: node.pool.clone(),
             state: AdoptedNodeState::Source,
-            hostname: node.pod.name().to_owned(),
-            subdomain: node.pod.text("/spec/subdomain").to_owned(),
+            hostname: json::name(&node.pod).to_owned(),
+            subdomain: json::text(&node.pod, "/spec/subdomain").to_owned(),
             controller_address: controller
                 .map(|host| format!("{host}:{}", snapshot.controller_listener.port)),
             rack: rack.map(str::to_owned),
@@ -172,7 +174,7 @@ pub(super) fn adopted_nodes(snapshot: &SourceSnapshot, findings: &mut Findings) 
 
 fn controller_host(snapshot: &SourceSnapshot, node: &SourceNode) -> String {
     let id = format!("{}@", node.id);
-    let pod = format!("{}.", node.pod.name());
+    let pod = format!("{}.", json::name(&node.pod));
     let voter = node.list("controller.quorum.voters").find_map(|voter| voter.strip_prefix(&id));
     let quorum_address = voter
         .or_else(|| node.list("controller.quorum.bootstrap.servers").find(|server| server.starts_with(&pod)));

@@ -9,7 +9,7 @@ use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::snapshot::SourceSnapshot;
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
-use crate::json::Fields;
+use crate::json;
 use crate::platform::{KafkaProperties, NodeCredentials, NodeEndpoint, Platform};
 
 fn options(node: &SourceNode, listener: &str, mechanism: &str) -> Option<BTreeMap<String, String>> {
@@ -19,7 +19,7 @@ fn options(node: &SourceNode, listener: &str, mechanism: &str) -> Option<BTreeMa
 
 /// The credentials with which a node authenticates to the other nodes.
 pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str) -> Result<NodeCredentials> {
-    let pod = node.pod.name();
+    let pod = json::name(&node.pod);
     let mechanism = node.get(mechanism_key).to_uppercase();
     if node.addresses("listeners").any(|address| node.protocol(&address.0).ends_with("SSL")) {
         return fail_precondition(format!(
@@ -119,7 +119,11 @@ pub(super) fn check_scram_passwords(
              the unused credential with kafka-configs.sh"
         );
         let credentials = NodeCredentials::Sasl { mechanism, username, password };
-        if !platform.can_authenticate(&NodeEndpoint { pod: node.pod.name().to_owned(), port, credentials })? {
+        if !platform.can_authenticate(&NodeEndpoint {
+            pod: json::name(&node.pod).to_owned(),
+            port,
+            credentials,
+        })? {
             findings.blockers.insert(problem);
         }
     }

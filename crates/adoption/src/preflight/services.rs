@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::node::SourceNode;
 use super::snapshot::{SourceSnapshot, selects};
 use crate::findings::Findings;
-use crate::json::{Fields, merged};
+use crate::json::{self, merged};
 use crate::kinds::SERVICES;
 use crate::plan::{
     ADOPTED_BY, CONTROLLER_PORT, REPLICATION_PORT, ReversibleChange, never_prune_patch, pod_selector,
@@ -15,19 +15,18 @@ const POD_LABELS: [&str; 3] =
     ["strimzi.io/pod-name", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"];
 
 fn is_for_one_pod(service: &Value) -> bool {
-    POD_LABELS.iter().any(|label| service.at("/spec/selector").get(label).is_some())
+    POD_LABELS.iter().any(|label| json::at(service, "/spec/selector").get(label).is_some())
 }
 
 fn is_governing_service(snapshot: &SourceSnapshot, service: &Value) -> bool {
-    snapshot.nodes.iter().any(|node| node.pod.text("/spec/subdomain") == service.name())
+    snapshot.nodes.iter().any(|node| json::text(&node.pod, "/spec/subdomain") == json::name(service))
 }
 
 /// The Service port that targets a listener's port.
 pub(super) fn port_targeting<'a>(service: &'a Value, node: &SourceNode, port: u16) -> Option<&'a Value> {
-    service
-        .items("/spec/ports")
+    json::items(service, "/spec/ports")
         .iter()
-        .find(|service_port| node.port_number(service_port.at("/targetPort")) == Some(port))
+        .find(|service_port| node.port_number(json::at(service_port, "/targetPort")) == Some(port))
 }
 
 pub(super) fn of_node<'a>(
@@ -57,12 +56,12 @@ pub(super) fn redirect(
     service: &Value,
     node: Option<&SourceNode>,
 ) -> ReversibleChange {
-    let mut selector = service.entries("/spec/selector");
+    let mut selector = json::entries(service, "/spec/selector");
     selector.values_mut().for_each(|value| *value = Value::Null);
-    selector.extend(pod_selector(&snapshot.name, node.map(|node| node.id)).entries(""));
+    selector.extend(json::entries(&pod_selector(&snapshot.name, node.map(|node| node.id)), ""));
 
     let port = |port: &Value| {
-        let number = snapshot.nodes.iter().find_map(|node| node.port_number(port.at("/targetPort")));
+        let number = snapshot.nodes.iter().find_map(|node| node.port_number(json::at(port, "/targetPort")));
         let target = match number {
             Some(old) if old == snapshot.controller_listener.port => CONTROLLER_PORT,
             Some(old) if old == snapshot.replication_listener.port => REPLICATION_PORT,
@@ -71,7 +70,7 @@ pub(super) fn redirect(
         };
         merged(port, &json!({"targetPort": target}))
     };
-    let ports: Vec<_> = service.items("/spec/ports").iter().map(port).collect();
+    let ports: Vec<_> = json::items(service, "/spec/ports").iter().map(port).collect();
 
     ReversibleChange::new(SERVICES, service, json!({"spec": {"selector": selector, "ports": ports}}))
 }
@@ -79,8 +78,14 @@ pub(super) fn redirect(
 /// Keeps the Services from being pruned, and lets the operator add the old pods' DNS names.
 pub(super) fn ownership_patches(snapshot: &SourceSnapshot, findings: &mut Findings) -> Vec<ReversibleChange> {
     for node in &snapshot.nodes {
-        if !snapshot.services.iter().any(|service| service.name() == node.pod.text("/spec/subdomain")) {
-            findings.blockers.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
+        if !snapshot
+            .services
+            .iter()
+            .any(|service| json::name(service) == json::text(&node.pod, "/spec/subdomain"))
+        {
+            findings
+                .blockers
+                .insert(format!("pod {} has no headless Service: restore it", json::name(&node.pod)));
         }
     }
     let patch =

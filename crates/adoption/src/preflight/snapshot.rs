@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::node::SourceNode;
 use crate::error::{Result, fail_precondition};
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::{NETWORK_POLICIES, SERVICES};
 use crate::plan::{InterNodeListener, SourceCluster, SourceKind};
 use crate::platform::{NodeCredentials, Platform};
@@ -72,7 +72,7 @@ impl SourceSnapshot {
         }
 
         // Scaling down a StatefulSet always removes the highest ordinal.
-        let ordinal = |node: &SourceNode| node.pod.name().rsplit('-').next()?.parse::<u32>().ok();
+        let ordinal = |node: &SourceNode| json::name(&node.pod).rsplit('-').next()?.parse::<u32>().ok();
         nodes.sort_by_key(|node| (node.is_controller(), node.workload.clone(), Reverse(ordinal(node))));
         let broker = nodes.iter().find(|node| node.is_broker()).cloned().unwrap_or_default();
 
@@ -96,7 +96,7 @@ impl SourceSnapshot {
     /// Selects the source's objects. The subcharts of one Helm release differ only in their name label.
     pub fn selector(&self, source: &SourceCluster) -> String {
         const NAME: &str = "app.kubernetes.io/name";
-        match self.broker.pod.label(NAME).filter(|_| source.kind == SourceKind::Bitnami) {
+        match json::label(&self.broker.pod, NAME).filter(|_| source.kind == SourceKind::Bitnami) {
             Some(name) => format!("{},{NAME}={name}", source.selector()),
             None => source.selector(),
         }
@@ -109,8 +109,8 @@ impl SourceSnapshot {
     /// The NetworkPolicies that restrict a node's `Ingress` or `Egress`.
     pub fn policies_of(&self, node: &SourceNode, direction: &str) -> impl Iterator<Item = &Value> {
         self.network_policies.iter().filter(move |policy| {
-            policy.items("/spec/policyTypes").iter().any(|type_| type_ == direction)
-                && matches(policy.at("/spec/podSelector"), &node.pod)
+            json::items(policy, "/spec/policyTypes").iter().any(|type_| type_ == direction)
+                && matches(json::at(policy, "/spec/podSelector"), &node.pod)
         })
     }
 
@@ -132,22 +132,23 @@ impl SourceSnapshot {
 }
 
 pub(super) fn selects(service: &Value, node: &SourceNode) -> bool {
-    let selector = service.entries("/spec/selector");
-    !selector.is_empty() && node.pod.has_labels(&selector)
+    let selector = json::entries(service, "/spec/selector");
+    !selector.is_empty() && json::has_labels(&node.pod, &selector)
 }
 
 /// Whether a `LabelSelector` matches a pod.
 pub(super) fn matches(selector: &Value, pod: &Value) -> bool {
     let is_satisfied = |term: &Value| {
-        let value = pod.label(term.text("/key"));
-        let is_listed = value.is_some_and(|value| term.items("/values").iter().any(|listed| listed == value));
-        match term.text("/operator") {
+        let value = json::label(pod, json::text(term, "/key"));
+        let is_listed =
+            value.is_some_and(|value| json::items(term, "/values").iter().any(|listed| listed == value));
+        match json::text(term, "/operator") {
             "In" => is_listed,
             "NotIn" => !is_listed,
             "Exists" => value.is_some(),
             _ => value.is_none(),
         }
     };
-    pod.has_labels(&selector.entries("/matchLabels"))
-        && selector.items("/matchExpressions").iter().all(is_satisfied)
+    json::has_labels(pod, &json::entries(selector, "/matchLabels"))
+        && json::items(selector, "/matchExpressions").iter().all(is_satisfied)
 }

@@ -12,7 +12,7 @@ use super::node::{SourceNode, USE_IMPORT, USE_MIRRORMAKER};
 use super::snapshot::SourceSnapshot;
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
-use crate::json::{self, Fields};
+use crate::json;
 use crate::kinds::{
     DEPLOYMENTS, SECRETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS, STRIMZI_POOLS, STRIMZI_TOPICS, STRIMZI_USERS,
 };
@@ -28,7 +28,8 @@ const MIN_VALIDITY_DAYS: i64 = 30;
 const MAX_NAMES_LENGTH: usize = 37;
 
 pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
-    let source = |kafka: &Value| SourceCluster { kind: SourceKind::Strimzi, name: kafka.name().to_owned() };
+    let source =
+        |kafka: &Value| SourceCluster { kind: SourceKind::Strimzi, name: json::name(kafka).to_owned() };
     Ok(platform.list(STRIMZI_KAFKAS, "")?.iter().map(source).collect())
 }
 
@@ -43,12 +44,12 @@ pub(super) fn read_snapshot(
             "{STRIMZI_KAFKAS}/{cluster} does not exist: check the name and --namespace"
         ));
     };
-    if !matches!(kafka.text("/status/kafkaMetadataState"), "" | "KRaft") {
+    if !matches!(json::text(&kafka, "/status/kafkaMetadataState"), "" | "KRaft") {
         return fail_precondition(format!(
             "Kafka {cluster} uses ZooKeeper: migrate to KRaft first, or {USE_IMPORT}"
         ));
     }
-    if !kafka.is_condition_true("Ready") || !kafka.is_generation_observed() {
+    if !json::is_condition_true(&kafka, "Ready") || !json::is_generation_observed(&kafka) {
         return fail_precondition(format!(
             "Kafka {cluster} is not Ready: unpause it, and wait until Strimzi has reconciled it"
         ));
@@ -58,12 +59,12 @@ pub(super) fn read_snapshot(
         platform.list(STRIMZI_POD_SETS, &format!("{},strimzi.io/name={cluster}-kafka", source.selector()))?;
     let mut nodes = Vec::new();
     for set in &sets {
-        let pool = set.label("strimzi.io/pool-name").unwrap_or("kafka");
+        let pool = json::label(set, "strimzi.io/pool-name").unwrap_or("kafka");
         let pool: String = pool.chars().take(MAX_NAMES_LENGTH.saturating_sub(name.len())).collect();
-        for manifest in set.items("/spec/pods") {
+        for manifest in json::items(set, "/spec/pods") {
             let node = read_node(platform, cluster, manifest)?;
             nodes.push(SourceNode {
-                workload: set.name().to_owned(),
+                workload: json::name(set).to_owned(),
                 pool: pool.trim_end_matches('-').to_owned(),
                 ..node
             });
@@ -93,10 +94,10 @@ pub(super) fn read_snapshot(
 }
 
 fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result<SourceNode> {
-    let pod = manifest.name();
+    let pod = json::name(manifest);
     let revision = "strimzi.io/revision";
     let node = SourceNode::read(platform, pod, CONFIG_FILE)?;
-    if node.pod.annotation(revision) != manifest.annotation(revision) {
+    if json::annotation(&node.pod, revision) != json::annotation(manifest, revision) {
         return fail_precondition(format!(
             "pod {pod} has an outdated template: wait for Strimzi's rolling restart"
         ));
@@ -122,9 +123,9 @@ pub(super) fn extend_plan(
     check_tls(snapshot, findings);
 
     let manifests: Vec<_> =
-        snapshot.workloads.iter().flat_map(|workload| workload.items("/spec/pods")).collect();
+        snapshot.workloads.iter().flat_map(|workload| json::items(workload, "/spec/pods")).collect();
     for node in &mut plan.nodes {
-        node.manifest = json!(manifests.iter().find(|manifest| manifest.name() == node.old_pod));
+        node.manifest = json!(manifests.iter().find(|manifest| json::name(manifest) == node.old_pod));
     }
     plan.temporary_patches.push(ReversibleChange::new(
         STRIMZI_KAFKAS,
@@ -148,7 +149,7 @@ pub(super) fn extend_plan(
         ));
         findings
             .warnings
-            .insert(format!("Deployment {} is stopped, and the commit deletes it", deployment.name()));
+            .insert(format!("Deployment {} is stopped, and the commit deletes it", json::name(deployment)));
     }
     for (kind, objects) in [
         (DEPLOYMENTS, deployments),
@@ -157,15 +158,18 @@ pub(super) fn extend_plan(
         (STRIMZI_POD_SETS, snapshot.workloads.clone()),
     ] {
         plan.objects_to_delete
-            .extend(objects.iter().map(|object| (kind.to_owned(), object.name().to_owned())));
+            .extend(objects.iter().map(|object| (kind.to_owned(), json::name(object).to_owned())));
     }
     plan.write_protected_objects.extend(plan.objects_to_delete.clone());
 
     for (kind, field) in [(STRIMZI_TOPICS, "topicOperator"), (STRIMZI_USERS, "userOperator")] {
-        let operator = kafka.at(&format!("/spec/entityOperator/{field}"));
+        let operator = json::at(kafka, &format!("/spec/entityOperator/{field}"));
         let is_standalone = operator.is_null()
-            && platform.list(kind, &cluster_selector)?.iter().any(|member| member.is_condition_true("Ready"));
-        if is_standalone || !["", plan.namespace()].contains(&operator.text("/watchedNamespace")) {
+            && platform
+                .list(kind, &cluster_selector)?
+                .iter()
+                .any(|member| json::is_condition_true(member, "Ready"));
+        if is_standalone || !["", plan.namespace()].contains(&json::text(operator, "/watchedNamespace")) {
             findings.blockers.insert(format!(
                 "{kind} must be in this namespace and managed by spec.entityOperator.{field}: move them first"
             ));
@@ -185,7 +189,7 @@ fn check_tls(snapshot: &SourceSnapshot, findings: &mut Findings) {
                 findings.blockers.insert(format!(
                     "pod {} does not allow TLS 1.3, which Ottla uses between nodes: allow it in ssl.protocol, \
                      ssl.enabled.protocols and ssl.cipher.suites",
-                    node.pod.name()
+                    json::name(&node.pod)
                 ));
             }
 
@@ -224,23 +228,23 @@ fn import_cas(
         ("clusterCa", "cluster-ca", names::cluster_ca_secret(&name)),
         ("clientsCa", "clients-ca", names::clients_ca_secret(&name)),
     ] {
-        if kafka.at(&format!("/spec/{field}/generateCertificateAuthority")) == false {
+        if json::at(kafka, &format!("/spec/{field}/generateCertificateAuthority")) == false {
             findings
                 .blockers
                 .insert(format!("spec.{field} is your own CA, which cannot be adopted: {USE_MIRRORMAKER}"));
             continue;
         }
 
-        let key_secret = format!("{}-{old}", kafka.name());
-        let cert_secret = format!("{}-{old}-cert", kafka.name());
+        let key_secret = format!("{}-{old}", json::name(kafka));
+        let cert_secret = format!("{}-{old}-cert", json::name(kafka));
         let key = read_secret_key(platform, &key_secret, "ca.key")?;
         let certificate = read_secret_key(platform, &cert_secret, "ca.crt")?;
         validate_certificate(platform, &format!("Secret {cert_secret}"), &certificate)?;
 
         let secret = platform.get(SECRETS, &cert_secret)?.unwrap_or_default();
-        let files = secret.entries("/data");
+        let files = json::entries(&secret, "/data");
         let previous = files.keys().filter(|file| file.ends_with(".crt") && *file != "ca.crt");
-        let previous: String = previous.filter_map(|file| secret.decoded(file)).collect();
+        let previous: String = previous.filter_map(|file| json::secret_text(&secret, file)).collect();
         let mut data = vec![("ca.crt", &*certificate), ("ca.key", &key), ("origin", "adopted")];
         data.extend((!previous.is_empty()).then_some(("old.crt", &*previous)));
         plan.secrets.push(json::secret(&new, &labels, &data));
@@ -258,7 +262,7 @@ fn import_cas(
 }
 
 fn read_secret_key(platform: &dyn Platform, secret: &str, key: &str) -> Result<String> {
-    match platform.get(SECRETS, secret)?.and_then(|secret| secret.decoded(key)) {
+    match platform.get(SECRETS, secret)?.and_then(|secret| json::secret_text(&secret, key)) {
         Some(value) => Ok(value),
         None => {
             fail_precondition(format!("Secret {secret} has no {key}: adoption supports Strimzi 0.45 to 1.2"))

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::Procedure;
 use crate::error::Result;
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::{
     ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, NAMESPACES, PVCS, SECRETS, SERVICES, STATEFUL_SETS,
 };
@@ -31,7 +31,7 @@ impl Procedure<'_> {
         let name = name(self.plan);
         // The policy and its binding are garbage-collected with the namespace.
         let owners = self.platform.get(NAMESPACES, self.plan.namespace())?.map(|namespace| {
-            json!({"apiVersion": "v1", "kind": "Namespace", "name": namespace.name(), "uid": namespace.at("/metadata/uid")})
+            json!({"apiVersion": "v1", "kind": "Namespace", "name": json::name(&namespace), "uid": json::at(&namespace, "/metadata/uid")})
         });
         let metadata = json!({"name": name, "ownerReferences": Vec::from_iter(owners)});
         let object =

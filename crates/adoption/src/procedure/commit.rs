@@ -10,7 +10,7 @@ use serde_json::json;
 use super::state::Progress;
 use super::{Procedure, Timing, WaitReason};
 use crate::error::{Result, fail_precondition};
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::{DEPLOYMENTS, PODS, SECRETS, SERVICES};
 use crate::plan::{ADOPTED_BY, HELM_NAMESPACE, HELM_RELEASE, SUPER_USERS, SourceKind};
 use crate::platform::CascadePolicy;
@@ -84,9 +84,10 @@ impl Procedure<'_> {
                 let pods = self
                     .platform
                     .list(PODS, &format!("strimzi.io/name={}-entity-operator", self.plan.source.name))?;
-                let running =
-                    pods.iter().find(|pod| !matches!(pod.text("/status/phase"), "Failed" | "Succeeded"));
-                Ok(running.map(|pod| format!("pod {} still exists", pod.name())))
+                let running = pods
+                    .iter()
+                    .find(|pod| !matches!(json::text(pod, "/status/phase"), "Failed" | "Succeeded"));
+                Ok(running.map(|pod| format!("pod {} still exists", json::name(pod))))
             })?;
         }
 
@@ -129,7 +130,7 @@ impl Procedure<'_> {
             self.plan.write_protected_objects.iter().filter(|(kind, _)| kind == SERVICES || kind == SECRETS)
         {
             let object = self.platform.get(kind, name)?.unwrap_or_default();
-            if object.annotation(HELM_RELEASE) == Some(self.plan.source.name.as_str()) {
+            if json::annotation(&object, HELM_RELEASE) == Some(self.plan.source.name.as_str()) {
                 self.patch_if_changed(kind, name, &patch)?;
             }
         }

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{Procedure, WaitReason};
 use crate::error::{Result, fail_precondition};
 use crate::findings::Findings;
-use crate::json::{self, Fields};
+use crate::json;
 use crate::kinds::{SECRETS, STRIMZI_TOPICS, STRIMZI_USERS, USERS};
 use crate::members::{
     MANAGED_ANNOTATION, TopicsAndUsers, USER_CLUSTER_LABEL, is_user_secret_of_strimzi, list_strimzi_resources,
@@ -49,7 +49,7 @@ impl Procedure<'_> {
         }
         for (kind, manifests) in topics_and_users.manifests() {
             for manifest in manifests {
-                self.platform.print_progress(&format!("creating {kind}/{}", manifest.name()));
+                self.platform.print_progress(&format!("creating {kind}/{}", json::name(&manifest)));
                 self.platform.create(kind, &manifest)?;
             }
         }
@@ -144,20 +144,19 @@ impl Procedure<'_> {
     /// Only `strimzi.io/managed=false` keeps a topic operator from deleting the topic too.
     pub(super) fn delete_strimzi_topics_and_users(&self) -> Result<()> {
         for topic in list_strimzi_resources(self.platform, self.plan, STRIMZI_TOPICS)? {
-            let others = topic
-                .items("/metadata/finalizers")
+            let others = json::items(&topic, "/metadata/finalizers")
                 .iter()
                 .filter(|finalizer| *finalizer != "strimzi.io/topic-operator");
             let metadata =
                 json!({"annotations": {MANAGED_ANNOTATION: "false"}, "finalizers": Vec::from_iter(others)});
-            self.platform.patch(STRIMZI_TOPICS, topic.name(), &json!({"metadata": metadata}))?;
-            self.platform.delete(STRIMZI_TOPICS, topic.name(), CascadePolicy::Orphan)?;
+            self.platform.patch(STRIMZI_TOPICS, json::name(&topic), &json!({"metadata": metadata}))?;
+            self.platform.delete(STRIMZI_TOPICS, json::name(&topic), CascadePolicy::Orphan)?;
         }
 
         let users = list_strimzi_resources(self.platform, self.plan, STRIMZI_USERS)?;
         users
             .iter()
-            .try_for_each(|user| self.platform.delete(STRIMZI_USERS, user.name(), CascadePolicy::Orphan))
+            .try_for_each(|user| self.platform.delete(STRIMZI_USERS, json::name(user), CascadePolicy::Orphan))
     }
 }
 

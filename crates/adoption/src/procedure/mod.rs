@@ -14,7 +14,7 @@ use ottla_api::cluster::AdoptedNodeState;
 use serde_json::{Value, json};
 
 use crate::error::{AdoptionError, Result, fail_precondition};
-use crate::json::{Fields, merged};
+use crate::json::{self, merged};
 use crate::kinds::PODS;
 use crate::plan::{AdoptionPlan, ReversibleChange};
 use crate::platform::Platform;
@@ -110,7 +110,7 @@ impl Procedure<'_> {
     }
 
     fn create_if_missing(&self, kind: &str, object: &Value) -> Result<()> {
-        match self.platform.get(kind, object.name())? {
+        match self.platform.get(kind, json::name(object))? {
             Some(_) => Ok(()),
             None => self.platform.create(kind, object),
         }
@@ -121,13 +121,13 @@ impl Procedure<'_> {
     fn patch_if_changed(&self, kind: &str, name: &str, patch: &Value) -> Result<bool> {
         let Some(object) = self.platform.get(kind, name)? else { return Ok(false) };
         if merged(&object, patch) != object {
-            let mut fields = patch.entries("");
-            let mut metadata = patch.entries("/metadata");
-            let mut annotations = patch.entries("/metadata/annotations");
+            let mut fields = json::entries(patch, "");
+            let mut metadata = json::entries(patch, "/metadata");
+            let mut annotations = json::entries(patch, "/metadata/annotations");
             if kind != PODS {
                 annotations.insert(
                     admission_policy::POLICY_BYPASS_ANNOTATION.to_owned(),
-                    object.at("/metadata/resourceVersion").clone(),
+                    json::at(&object, "/metadata/resourceVersion").clone(),
                 );
                 metadata.insert("annotations".to_owned(), annotations.into());
             }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::admission_policy::POLICY_BYPASS_ANNOTATION;
 use super::{Procedure, WaitReason};
 use crate::error::{AdoptionError, Result, fail_precondition};
-use crate::json::{Fields, inverse, merged};
+use crate::json::{self, inverse, merged};
 use crate::kinds::{PODS, PVCS, SERVICES, STATEFUL_SETS, STRIMZI_POD_SETS};
 use crate::plan::{CLUSTER_LABEL, PlannedNode, SourceKind, pod_selector};
 
@@ -128,7 +128,7 @@ impl Procedure<'_> {
             // If the PVC was never transferred to the operator, the user still manages the workload and may
             // have changed it.
             let first_pvc = self.platform.get(PVCS, node.pvc_names.first().map_or("", String::as_str))?;
-            if first_pvc.is_some_and(|pvc| pvc.label(CLUSTER_LABEL).is_some()) {
+            if first_pvc.is_some_and(|pvc| json::label(&pvc, CLUSTER_LABEL).is_some()) {
                 self.resize_workload(node, 0)?;
                 self.wait_for_old_pod(node)?;
             }
@@ -150,7 +150,7 @@ impl Procedure<'_> {
     /// Checks that the old pod's DNS name resolves to the new Service, while the old pod still runs.
     fn check_dns_alias(&self, node: &PlannedNode) -> WaitReason {
         let service = self.platform.get(SERVICES, &node.name)?.unwrap_or_default();
-        let address = service.text("/spec/clusterIP");
+        let address = json::text(&service, "/spec/clusterIP");
         let host = &node.old_host;
         let output = self.platform.exec(&node.old_pod, &["getent", "ahosts", host])?;
         Ok((!output.split_whitespace().any(|word| word == address))
@@ -188,11 +188,11 @@ impl Procedure<'_> {
         let goal = format!("node {} has started", node.id);
         self.wait_until(&goal, || {
             let pod = self.platform.get(PODS, &node.new_pod())?.unwrap_or_default();
-            if pod.is_condition_true("Ready") {
+            if json::is_condition_true(&pod, "Ready") {
                 return Ok(None);
             }
 
-            let crashes = pod.at("/status/containerStatuses/0/restartCount").as_u64();
+            let crashes = json::at(&pod, "/status/containerStatuses/0/restartCount").as_u64();
             match self.unready_pod(&self.progress()?, None)? {
                 Some(reason) if crashes >= Some(MAX_CRASHES) => {
                     Err(AdoptionError::Timeout { goal: goal.clone(), obstacle: reason })

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::Procedure;
 use super::admission_policy::POLICY_BYPASS_ANNOTATION;
 use crate::error::{Result, fail_precondition};
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::{
     CLUSTERS, NETWORK_POLICIES, PODS, SECRETS, STATEFUL_SETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS,
 };
@@ -38,7 +38,7 @@ impl Procedure<'_> {
         if plan.source.kind == SourceKind::Strimzi {
             self.wait_until("Strimzi has paused the cluster", || {
                 let kafka = self.platform.get(STRIMZI_KAFKAS, &plan.source.name)?.unwrap_or_default();
-                Ok((!kafka.is_condition_true("ReconciliationPaused"))
+                Ok((!json::is_condition_true(&kafka, "ReconciliationPaused"))
                     .then(|| "check that its operator runs".to_owned()))
             })?;
         }
@@ -63,17 +63,18 @@ impl Procedure<'_> {
             let is_same = match self.plan.source.kind {
                 SourceKind::Strimzi => {
                     let set = workload(STRIMZI_POD_SETS)?;
-                    set.items("/spec/pods").len() == replicas
-                        && set.items("/spec/pods").contains(&node.manifest)
+                    json::items(&set, "/spec/pods").len() == replicas
+                        && json::items(&set, "/spec/pods").contains(&node.manifest)
                 }
                 SourceKind::Bitnami => {
                     let set = workload(STATEFUL_SETS)?;
-                    set.at("/spec/replicas") == replicas
-                        && pod.label("controller-revision-hash") == set.at("/status/updateRevision").as_str()
+                    json::at(&set, "/spec/replicas") == replicas
+                        && json::label(&pod, "controller-revision-hash")
+                            == json::at(&set, "/status/updateRevision").as_str()
                 }
             };
 
-            if !is_same || pod.text("/metadata/uid") != node.old_pod_uid {
+            if !is_same || json::text(&pod, "/metadata/uid") != node.old_pod_uid {
                 return fail_precondition(format!(
                     "pod {} has changed since preflight: use --rollback, and start again",
                     node.old_pod
@@ -139,7 +140,7 @@ impl Procedure<'_> {
         self.undo(&plan.temporary_patches)?;
 
         for secret in self.platform.list(SECRETS, &format!("{CLUSTER_LABEL}={}", plan.name()))? {
-            self.platform.delete(SECRETS, secret.name(), CascadePolicy::Delete)?;
+            self.platform.delete(SECRETS, json::name(&secret), CascadePolicy::Delete)?;
         }
         self.clean_up()
     }
@@ -147,13 +148,13 @@ impl Procedure<'_> {
     /// Removes the temporary objects and annotations. The plan's Secret is deleted last.
     pub(super) fn clean_up(&self) -> Result<()> {
         for policy in self.migration_network_policies() {
-            self.platform.delete(NETWORK_POLICIES, policy.name(), CascadePolicy::Delete)?;
+            self.platform.delete(NETWORK_POLICIES, json::name(&policy), CascadePolicy::Delete)?;
         }
         for (kind, name) in &self.plan.write_protected_objects {
             if self
                 .platform
                 .get(kind, name)?
-                .is_some_and(|object| object.annotation(POLICY_BYPASS_ANNOTATION).is_some())
+                .is_some_and(|object| json::annotation(&object, POLICY_BYPASS_ANNOTATION).is_some())
             {
                 self.platform.patch(
                     kind,
@@ -167,6 +168,6 @@ impl Procedure<'_> {
 
     fn is_rolling_back(&self) -> Result<bool> {
         let plan_secret = self.platform.get(SECRETS, &self.plan.secret_name())?;
-        Ok(plan_secret.is_some_and(|secret| secret.annotation(ROLLING_BACK).is_some()))
+        Ok(plan_secret.is_some_and(|secret| json::annotation(&secret, ROLLING_BACK).is_some()))
     }
 }

@@ -9,7 +9,7 @@ use super::state::{CONCURRENT_RUN, Progress};
 use super::{Procedure, WaitReason};
 use crate::error::{AdoptionError, Result, fail_precondition};
 use crate::health;
-use crate::json::Fields;
+use crate::json;
 use crate::kinds::PODS;
 use crate::plan::{CONTROLLER_PORT, InterNodeListener, PlannedNode, REPLICATION_PORT};
 use crate::platform::NodeEndpoint;
@@ -30,11 +30,15 @@ fn endpoint(
 
 /// Why a pod is not running. Includes its last log line, because a rollback deletes the pod and its log.
 fn failure(pod: &Value) -> String {
-    let container = pod.at("/status/containerStatuses/0");
+    let container = json::at(pod, "/status/containerStatuses/0");
     let details = [
-        pod.condition("PodScheduled").text("/message"),
-        container.text("/state/waiting/reason"),
-        container.text("/lastState/terminated/message").trim_end().lines().next_back().unwrap_or_default(),
+        json::text(json::condition(pod, "PodScheduled"), "/message"),
+        json::text(container, "/state/waiting/reason"),
+        json::text(container, "/lastState/terminated/message")
+            .trim_end()
+            .lines()
+            .next_back()
+            .unwrap_or_default(),
     ];
     details.into_iter().filter(|detail| !detail.is_empty()).flat_map(|detail| [": ", detail]).collect()
 }
@@ -44,14 +48,14 @@ impl Procedure<'_> {
         Ok(self
             .platform
             .get(PODS, pod)?
-            .is_some_and(|pod| pod.is_condition_true("Ready") && !pod.is_terminating()))
+            .is_some_and(|pod| json::is_condition_true(&pod, "Ready") && !json::is_terminating(&pod)))
     }
 
     pub(super) fn unready_pod(&self, progress: &Progress, ignored: Option<i32>) -> WaitReason {
         let pods = self.platform.list(PODS, "")?;
-        let problem = |name: String| match pods.iter().find(|pod| pod.name() == name) {
+        let problem = |name: String| match pods.iter().find(|pod| json::name(pod) == name) {
             None => Some(format!("pod {name} does not exist")),
-            Some(pod) if pod.is_condition_true("Ready") && !pod.is_terminating() => None,
+            Some(pod) if json::is_condition_true(pod, "Ready") && !json::is_terminating(pod) => None,
             Some(pod) => Some(format!("pod {name} is not ready{}", failure(pod))),
         };
         Ok(self

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ottla_api::json;
 use serde_json::{Map, Value, json};
 
 use super::layout::Chart;
 use crate::cluster::Cluster;
 use crate::field::Field;
-use crate::output::{put, resource, text_at};
+use crate::output::{put, resource};
 use crate::{Outcome, config, names};
 
 /// The sections that define SASL users in older charts, highest precedence first. Some charts read both.
@@ -88,10 +89,10 @@ fn credential_type(cluster: &Cluster) -> Option<&'static str> {
         .listeners
         .iter()
         .filter_map(|listener| listener.spec.get("authentication"))
-        .find(|auth| text_at(auth, "/type") != "tls")?;
+        .find(|auth| json::text(auth, "/type") != "tls")?;
     let mechanisms = authentication.get("mechanisms").and_then(Value::as_array);
     let accepts = |name: &str| {
-        text_at(authentication, "/type") == name
+        json::text(authentication, "/type") == name
             || mechanisms.is_some_and(|names| names.contains(&name.into()))
     };
     Some(if accepts("scram-sha-256") && !accepts("scram-sha-512") {

@@ -1,8 +1,9 @@
 //! Reads broker properties in each format that the chart and its image accept.
 
+use ottla_api::json;
+
 use crate::config::{self, Property};
 use crate::field::Field;
-use crate::output::text_at;
 use crate::property::{ALLOW_EVERYONE, SUPER_USERS};
 use crate::value::scalar;
 use crate::{Input, input, pods};
@@ -83,7 +84,7 @@ fn embedded<'a>(field: &Field<'a>, key: &str, value: &str) -> Property<'a> {
 
 /// The image turns `KAFKA_CFG_NUM_PARTITIONS` into `num.partitions`. Any other variable is reported.
 pub fn variable(source: Field<'_>) -> Option<Property<'_>> {
-    let name = text_at(source.value, "/name");
+    let name = json::text(source.value, "/name");
     let Some(key) = name.strip_prefix("KAFKA_CFG_") else {
         pods::report_env_var(&source, name);
         return None;

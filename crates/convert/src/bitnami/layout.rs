@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use ottla_api::json;
 use serde_json::Value;
 
 use crate::document::Document;
 use crate::field::{Field, child_path};
-use crate::output::{self, text_at};
+use crate::output;
 use crate::{ConvertError, Options};
 
 /// The chart version that split the nodes into `controller` and `broker`, and enabled SASL by default.
@@ -77,7 +78,7 @@ impl<'a> Chart<'a> {
             && (has_any(values.value, &LEGACY_KEYS) || has_legacy_property(values.value));
         let is_legacy = version.map_or(looks_legacy, |major| major < FIRST_WITH_ROLES);
         // Values for newer charts often have old keys too, so a guess must not remove authentication.
-        if version.is_none() && is_legacy && text_at(values.value, "/auth/clientProtocol").is_empty() {
+        if version.is_none() && is_legacy && json::text(values.value, "/auth/clientProtocol").is_empty() {
             values.report_invalid(
                 "the chart version is unclear, and only charts from version 24 require SASL by default: pass \
                  --chart-version with the version that helm list shows",
@@ -210,7 +211,7 @@ fn droppable_holders(document: &Document, chart_keys: &[&str]) -> BTreeSet<Strin
 pub fn location(value: &Value, depth: usize) -> Option<Vec<&str>> {
     if has_any(value, &DISTINCTIVE_KEYS)
         || has_legacy_property(value)
-        || text_at(value, "/image/repository").ends_with("/kafka") && has_chart_keys(value)
+        || json::text(value, "/image/repository").ends_with("/kafka") && has_chart_keys(value)
     {
         return Some(Vec::new());
     }

@@ -1,12 +1,13 @@
 //! Converts the chart's NetworkPolicy into the `allowFrom` of the listeners.
 
+use ottla_api::json;
 use ottla_api::names::CLUSTER;
 use serde_json::{Value, json};
 
 use super::layout::Chart;
 use crate::cluster::Cluster;
 use crate::field::Field;
-use crate::output::{put, text_at};
+use crate::output::put;
 use crate::{Outcome, pods};
 
 /// The chart version that enabled the policy by default, with one rule for all ports.
@@ -64,7 +65,7 @@ fn rule_per_port(source: &Field<'_>, cluster: &mut Cluster) {
     let Some((client, others)) = cluster.listeners.split_first_mut() else { return };
     put(&mut client.spec, "allowFrom", clients);
     for listener in others {
-        if text_at(&listener.spec, "/type") == "internal" {
+        if json::text(&listener.spec, "/type") == "internal" {
             source.report_changed(&format!(
                 "has no rule for the listener {}: add its clients to allowFrom",
                 listener.name

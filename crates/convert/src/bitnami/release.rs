@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use ottla_api::json;
 use serde_json::json;
 
 use super::layout::{MAX_NESTING, location};
 use crate::document::Document;
 use crate::field::Field;
-use crate::output::text_at;
 use crate::value::scalar;
 use crate::{Input, input};
 
@@ -28,7 +28,7 @@ pub struct Release {
 /// The releases of the Kafka chart that a resource installs.
 pub fn releases(document: &Document) -> Vec<Release> {
     let root = document.root();
-    let releases: Vec<_> = match (text_at(root.value, "/apiVersion").split('/').next(), document.kind()) {
+    let releases: Vec<_> = match (json::text(root.value, "/apiVersion").split('/').next(), document.kind()) {
         (Some("helm.toolkit.fluxcd.io"), "HelmRelease") => flux(&root).into_iter().collect(),
         (Some("argoproj.io"), "Application") => {
             let source_list = root.at("spec.sources");
@@ -52,7 +52,7 @@ fn flux(root: &Field<'_>) -> Option<Release> {
     let spec = root.at("spec");
     let template = root.at("spec.chart.spec");
     let chart = template.at("chart").or(spec.at("chartRef.name"));
-    let is_packaged = !["GitRepository", "Bucket"].contains(&text_at(template.value, "/sourceRef/kind"));
+    let is_packaged = !["GitRepository", "Bucket"].contains(&json::text(template.value, "/sourceRef/kind"));
     let mut release = read(&chart, is_packaged, &template.at("version"), &spec.at("values"))?;
 
     for path in ["valuesFrom", "postRenderers", "chart.spec.valuesFiles", "chart.spec.valuesFile"] {
@@ -68,7 +68,7 @@ fn flux(root: &Field<'_>) -> Option<Release> {
 
 fn argo(root: &Field<'_>, source: &Field<'_>) -> Option<Release> {
     let helm = source.at("helm");
-    let is_oci = text_at(source.value, "/repoURL").starts_with("oci://");
+    let is_oci = json::text(source.value, "/repoURL").starts_with("oci://");
     let is_packaged = is_oci || source.at("chart").is_set();
     if !is_packaged && !helm.is_set() {
         return None;
@@ -93,7 +93,7 @@ fn argo(root: &Field<'_>, source: &Field<'_>) -> Option<Release> {
 /// `None` if neither the chart's name nor the values suggest the Kafka chart.
 fn read(chart: &Field<'_>, is_packaged: bool, version: &Field<'_>, inline: &Field<'_>) -> Option<Release> {
     let values = document(inline);
-    let is_named_kafka = text_at(chart.value, "").rsplit('/').next() == Some("kafka");
+    let is_named_kafka = json::text(chart.value, "").rsplit('/').next() == Some("kafka");
     let is_nested = location(&values.value, MAX_NESTING).map(|path| !path.is_empty());
     if !is_named_kafka && is_nested.is_none() {
         return None;
@@ -112,7 +112,7 @@ fn read(chart: &Field<'_>, is_packaged: bool, version: &Field<'_>, inline: &Fiel
 fn document(inline: &Field<'_>) -> Document {
     let input = Input {
         name: format!("{}, {} of {}", inline.document.file, inline.path, inline.document.name()),
-        bytes: text_at(inline.value, "").into(),
+        bytes: json::text(inline.value, "").into(),
         from_directory: false,
     };
     let new = |value| Document::new(&input, value, BTreeSet::new());

@@ -1,11 +1,12 @@
 //! Converts the specs of KafkaTopics and KafkaUsers.
 
+use ottla_api::json;
 use ottla_api::topic::INTERNAL_TOPICS;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::field::Field;
-use crate::output::{put, text_at};
+use crate::output::put;
 use crate::{config, names, pods};
 
 const OPERATIONS: [&str; 11] = [
@@ -149,7 +150,7 @@ pub fn report_new_credentials(root: &Field<'_>, cluster: Option<&Cluster>) {
         cluster
             .listeners
             .iter()
-            .all(|listener| text_at(&listener.spec, "/authentication/type") != required_auth_type)
+            .all(|listener| json::text(&listener.spec, "/authentication/type") != required_auth_type)
     }) {
         source
             .at("type")

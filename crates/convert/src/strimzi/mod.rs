@@ -8,12 +8,13 @@ pub mod kafka;
 mod listeners;
 mod pools;
 
+use ottla_api::json;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::document::Document;
 use crate::field::Field;
-use crate::output::{put, resource, text_at};
+use crate::output::{put, resource};
 use crate::{Options, Outcome, names, pods};
 
 const CONVERTED_KINDS: [&str; 7] = [
@@ -39,7 +40,7 @@ const SERVER_METADATA: [&str; 8] = [
 
 /// Includes resources with a missing or misspelled `apiVersion`, so that they fail instead of being skipped.
 pub fn recognizes(document: &Document) -> bool {
-    let version = text_at(&document.value, "/apiVersion");
+    let version = json::text(&document.value, "/apiVersion");
     let has_label = document.value.pointer("/metadata/labels/strimzi.io~1cluster").is_some();
     let is_likely = version.is_empty()
         || version.contains("strimzi")
@@ -127,8 +128,8 @@ fn owner(document: &Document, kafkas: &[&Document], options: &Options) -> Option
 
 fn watched_namespace<'a>(kafka: &'a Document, kind: &str) -> &'a str {
     match kind {
-        "KafkaTopic" => text_at(&kafka.value, "/spec/entityOperator/topicOperator/watchedNamespace"),
-        "KafkaUser" => text_at(&kafka.value, "/spec/entityOperator/userOperator/watchedNamespace"),
+        "KafkaTopic" => json::text(&kafka.value, "/spec/entityOperator/topicOperator/watchedNamespace"),
+        "KafkaUser" => json::text(&kafka.value, "/spec/entityOperator/userOperator/watchedNamespace"),
         _ => "",
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_api::json;
 use ottla_api::names::{CLUSTER, POOL};
 use serde_json::{Value, json};
 
@@ -9,7 +10,7 @@ use super::convert_metadata;
 use crate::cluster::{Cluster, MAX_REPLICAS, Pool, ZOOKEEPER_MESSAGE};
 use crate::document::Document;
 use crate::field::Field;
-use crate::output::{put, text_at};
+use crate::output::put;
 use crate::value::scalar;
 use crate::{names, pods};
 
@@ -60,8 +61,8 @@ fn max_pool_name(root: &Field<'_>, pools: &[&Document], cluster: &str) -> usize 
         pools.iter().filter_map(|pool| pool.root().at("spec.replicas").number(0..=MAX_REPLICAS)).sum();
     let listeners = root.at("spec.kafka.listeners").value.as_array().into_iter().flatten();
     let name_lengths = listeners
-        .filter(|listener| text_at(listener, "/type") != "internal")
-        .map(|listener| text_at(listener, "/name").len());
+        .filter(|listener| json::text(listener, "/type") != "internal")
+        .map(|listener| json::text(listener, "/name").len());
     // A reserved listener name grows by one character.
     names::max_pool_name_len(cluster, (nodes - 1).max(0), name_lengths.max().unwrap_or(0) + 1)
 }
@@ -120,7 +121,7 @@ fn add(
     container.at("volumeMounts").report_dropped(pods::POD_EXTRAS_MESSAGE);
     source.at("template.initContainer").report_dropped("the operator manages its own");
     for variable in container.at("env").items() {
-        pods::report_env_var(&variable, text_at(variable.value, "/name"));
+        pods::report_env_var(&variable, json::text(variable.value, "/name"));
     }
 
     let template = inherited("template.perPodService");

@@ -1,11 +1,12 @@
 //! Converts the variables and the JVM options of workers. Their heap keeps the size that Strimzi gives it.
 
+use ottla_api::json;
 use serde_json::{Value, json};
 
 use super::clusters::Clusters;
 use super::references;
 use crate::field::Field;
-use crate::output::{put, text_at};
+use crate::output::put;
 use crate::value::scalar;
 
 const HEAP: &str = "KAFKA_HEAP_OPTS";
@@ -21,11 +22,11 @@ struct Variables<'a>(Vec<(Field<'a>, Value)>);
 
 impl<'a> Variables<'a> {
     fn find(&self, name: &str) -> Option<&(Field<'a>, Value)> {
-        self.0.iter().find(|(_, variable)| text_at(variable, "/name") == name)
+        self.0.iter().find(|(_, variable)| json::text(variable, "/name") == name)
     }
 
     fn take(&mut self, name: &str) -> Option<(Field<'a>, Value)> {
-        self.0.extract_if(.., |(_, variable)| text_at(variable, "/name") == name).last()
+        self.0.extract_if(.., |(_, variable)| json::text(variable, "/name") == name).last()
     }
 
     fn set(&mut self, source: &Field<'a>, name: &str, value: &str) {
@@ -57,7 +58,7 @@ pub fn convert(source: &Field<'_>, clusters: &Clusters<'_>) -> Vec<Value> {
     add_system_properties(&jvm.at("javaSystemProperties"), clusters, &mut variables);
 
     for (item, variable) in &variables.0 {
-        let name = text_at(variable, "/name");
+        let name = json::text(variable, "/name");
         if name.starts_with("STRIMZI_") && name != SYSTEM_PROPERTIES {
             item.report_changed(&format!(
                 "{name} is kept, but Strimzi's entry point no longer runs to read it"
@@ -137,7 +138,7 @@ fn add_system_properties<'a>(list: &Field<'a>, clusters: &Clusters<'_>, variable
     }
 
     let own_options = variables.take(OPTIONS).map(|(_, variable)| variable).unwrap_or_default();
-    let options = format!("{} {properties}", text_at(&own_options, "/value"));
+    let options = format!("{} {properties}", json::text(&own_options, "/value"));
     variables.set(&source, OPTIONS, options.trim());
 }
 
@@ -168,7 +169,7 @@ fn system_properties<'a>(
         "only Strimzi reads {SYSTEM_PROPERTIES}, so its value is added to {OPTIONS}"
     ));
     if variable.get("valueFrom").is_none() {
-        return Some((item, text_at(&variable, "/value").to_owned()));
+        return Some((item, json::text(&variable, "/value").to_owned()));
     }
     variables.0.push((item.clone(), variable));
     Some((item, format!("$({SYSTEM_PROPERTIES})")))

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use ottla_api::json;
 use serde_json::{Value, json};
 
 use crate::field::Field;
 use crate::names;
-use crate::output::{put, text_at};
+use crate::output::put;
 
 const MAX_PLUGINS: usize = 32;
 const SHA512_DIGITS: usize = 128;
@@ -36,7 +37,7 @@ pub fn convert(source: &Field<'_>, spec: &mut Value) {
         }
     }
 
-    let names = BTreeSet::from_iter(plugins.iter().map(|plugin| text_at(plugin, "/name")));
+    let names = BTreeSet::from_iter(plugins.iter().map(|plugin| json::text(plugin, "/name")));
     if names.len() < plugins.len() || plugins.len() > MAX_PLUGINS {
         source.report_invalid(&format!("can have at most {MAX_PLUGINS} plugins, each with its own name"));
     }
@@ -95,7 +96,7 @@ fn download_obstacle<'a>(artifact: &Field<'a>) -> Option<(Field<'a>, &'static st
         Some("other") => Some((kind, "Ottla downloads only jars and archives")),
         _ if file_name.is_set() => Some((file_name, "a downloaded file cannot be renamed")),
         _ if insecure.is_true() => Some((insecure, "downloads always verify the server's certificate")),
-        _ if !text_at(artifact.value, "/url").starts_with("http") => {
+        _ if !json::text(artifact.value, "/url").starts_with("http") => {
             Some((artifact.at("url").required(), "Ottla downloads only over HTTPS and HTTP"))
         }
         _ => None,

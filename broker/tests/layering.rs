@@ -10,7 +10,14 @@ const BROKER: &str = env!("CARGO_MANIFEST_DIR");
 
 #[test]
 fn top_level_modules_have_no_import_cycle() {
-    for path in [".", "../crates/backup", "../crates/common", "../crates/coordinators", "../crates/tiering"] {
+    for path in [
+        ".",
+        "../crates/backup",
+        "../crates/common",
+        "../crates/coordinators",
+        "../crates/properties",
+        "../crates/tiering",
+    ] {
         assert_eq!(cycle(&Path::new(BROKER).join(path)).unwrap(), None, "{path}");
     }
 }

@@ -15,8 +15,8 @@ ROOT = Path(__file__).resolve().parents[1]
 
 # In these patterns, `*` also matches `/`.
 PROSE = ["docs/*", "*.md"]
-RUST_TESTS = ["*/tests/*.rs", "*/tests.rs", "*/proptests.rs", "*/simulation/*.rs", "fuzz/*"]
-KUBERNETES = ["operator/src/*", "charts/*"]
+RUST_TESTS = ["*/tests/*.rs", "*/tests.rs", "*/proptests.rs", "*/simulation/*.rs", "crates/testkit/kube/src/*", "fuzz/*"]
+KUBERNETES = ["operator/src/*", "crates/testkit/kube/src/*", "charts/*"]
 SUITE_NAMES = ["docs", "blackbox", "differential", "cluster", "tools", "web_ui", "soak", "docker", "e2e", "install", "readme"]
 PYTHON_SUITES = [f"tests/{name}/*" for name in SUITE_NAMES]
 WORKFLOWS = [".github/*", ".ci/*"]

@@ -201,12 +201,3 @@ impl TestRng {
         self.below(odds) == 0
     }
 }
-
-/// Supports the terms `name`, `!name`, `name=value` and `name!=value`.
-pub fn matches_label_selector(object: &Value, selector: &str) -> bool {
-    let labels = &object["metadata"]["labels"];
-    selector.split(',').filter(|term| !term.is_empty()).all(|term| match term.split_once('=') {
-        Some((name, value)) => labels[name.trim_end_matches('!')].eq(value) != name.ends_with('!'),
-        None => labels[term.trim_start_matches('!')].is_null() == term.starts_with('!'),
-    })
-}

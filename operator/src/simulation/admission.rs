@@ -2,7 +2,7 @@
 //! cluster's namespace.
 
 use super::{
-    api::{Key, PODS, items, store::Rejection},
+    api::{Key, PODS, Rejection, items},
     manifests::NAMESPACE,
     world::World,
 };

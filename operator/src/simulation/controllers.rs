@@ -3,8 +3,7 @@
 
 use super::{
     api::{
-        Actor::Kubernetes, EVENTS, Key, NAMESPACES, Object, PODS, PVCS, STATEFUL_SETS, items,
-        store::timestamp, text,
+        Actor::Kubernetes, EVENTS, Key, NAMESPACES, Object, PODS, PVCS, STATEFUL_SETS, items, text, timestamp,
     },
     kubelet::Volume,
     world::World,

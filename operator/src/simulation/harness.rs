@@ -7,7 +7,7 @@ use super::{
     kubelet::KUBE_NODES,
     world::{Ms, SharedWorld, World},
 };
-use crate::{ids, run};
+use crate::{clock, ids, run};
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use ottla_client::{
@@ -105,6 +105,7 @@ impl Harness {
             downtime: 0,
             runs_connect: false,
         };
+        harness.set_wall_clock(clock::now());
         let create = |kind, name: &str, object| {
             harness.world.lock().kube.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
         };
@@ -113,7 +114,7 @@ impl Harness {
             create("nodes", &format!("machine-{index}"), json!({"status": {"addresses": addresses}}));
         }
         for kind in [api::CLUSTERS, api::TOPICS, api::USERS, api::TENANTS, api::OBJECT_STORES] {
-            create("customresourcedefinitions", &format!("{kind}.ottla.dev"), json!({}));
+            create(api::CRDS, &format!("{kind}.ottla.dev"), json!({}));
         }
         let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});
         create(
@@ -148,11 +149,16 @@ impl Harness {
 
     /// Advances only the wall clock.
     pub fn skip_days(&self, days: u64) {
-        self.environment.wall_clock.fetch_add(days * 86_400_000, Relaxed);
+        self.advance_wall_clock(days * 86_400_000);
     }
 
     pub fn set_wall_clock(&self, time: Timestamp) {
         self.environment.wall_clock.store(time.as_millisecond().unsigned_abs(), Relaxed);
+        self.world.lock().kube.now = time;
+    }
+
+    fn advance_wall_clock(&self, elapsed: Ms) {
+        self.set_wall_clock(Timestamp::UNIX_EPOCH + self.environment.now() + Duration::from_millis(elapsed));
     }
 
     fn tick(&mut self) -> CheckResult {
@@ -167,7 +173,7 @@ impl Harness {
             self.second_operator.iter_mut().for_each(Process::tick);
         }
 
-        self.environment.wall_clock.fetch_add(TICK, Relaxed);
+        self.advance_wall_clock(TICK);
         let mut world = self.world.lock();
         world.tick(TICK);
         world.violation.clone().map_or(Ok(()), Err)

@@ -132,7 +132,7 @@ impl World {
         let object = &change.after;
         let status = &object["status"];
         let is_written = change.before.as_ref().is_none_or(|before| before["status"] != *status);
-        if !is_written || !super::api::store::has_default_status(&object.key, object) {
+        if !is_written || !object.has_default_status() {
             return;
         }
 

@@ -2,7 +2,7 @@
 //! that it mounts, restarts it after a crash, and stops it when it is deleted.
 
 use super::{
-    api::{Actor::Kubernetes, CONFIG_MAPS, Key, Object, PVCS, SECRETS, items, store::timestamp, text},
+    api::{Actor::Kubernetes, CONFIG_MAPS, Key, Object, PVCS, SECRETS, items, text, timestamp},
     controllers::mounted_pvcs,
     kafka::{Kafka, Node},
     world::{Ms, World},

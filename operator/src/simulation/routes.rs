@@ -1,7 +1,7 @@
 //! Scenarios for a cluster with a `gateway` listener, and a model of the Gateway's controller.
 
 use super::{
-    api::{Actor, CLUSTERS, Object, PODS, ROUTES, STATEFUL_SETS, items, store::timestamp, text},
+    api::{Actor, CLUSTERS, Object, PODS, ROUTES, STATEFUL_SETS, items, text, timestamp},
     harness::CheckResult,
     history::{History, Step},
     manifests::{CLUSTER, NAMESPACE, key},

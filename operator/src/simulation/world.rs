@@ -2,13 +2,14 @@
 
 use super::{
     admission::Admission,
-    api::{Store, server::Cache},
+    api::Store,
     invariants::InvariantState,
     kafka::Kafka,
     kubelet::{Sandbox, Scheduler, Volume},
     routes::Gateway,
 };
 use ottla_testkit::Rng;
+use ottla_testkit_kube::WatchCache;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
@@ -41,7 +42,7 @@ pub struct World {
     pub now: Ms,
     pub rng: Rng,
     pub kube: Store,
-    pub watch_cache: Cache,
+    pub watch_cache: WatchCache,
     pub admission: Admission,
     /// The resource version that the built-in controllers have processed.
     pub reconciled_version: usize,
@@ -70,7 +71,7 @@ impl World {
             now: 0,
             rng: Rng::new(seed),
             kube: Store::default(),
-            watch_cache: Cache::default(),
+            watch_cache: WatchCache::default(),
             admission: Admission::default(),
             reconciled_version: 0,
             scheduler: Scheduler::default(),

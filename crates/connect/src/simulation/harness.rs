@@ -1,10 +1,11 @@
 //! Runs the reconcilers against the [`World`] on a paused runtime, and applies what users do.
 
 use super::{
-    api_server::{self, Key, key},
+    api_server,
     connect_model::{ConnectModel, Connector},
     invariants::{self, PASSWORD_START, is_ready},
     manifests::{self, CONNECT},
+    objects::{Key, key},
     world::{Ms, SharedWorld, SimulatedHost, World},
 };
 use crate::{

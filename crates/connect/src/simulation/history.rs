@@ -1,9 +1,9 @@
 //! Random histories of edits and faults, each followed by a repair of what is broken.
 
 use super::{
-    api_server::KINDS,
     harness::{Harness, ensure},
     manifests::{self, CLUSTER_NAMESPACE, CONNECT, PREFIX, TENANT_NAMESPACE},
+    objects::KINDS,
     world::{ClusterState, KafkaData, Ms},
 };
 use crate::{json, kubernetes::Kind, rest::RestRequest, workers::access::user_acls};
@@ -241,7 +241,7 @@ impl History {
             "API errors" => world.faults.api_fails_until = until,
             "lagging watches" => {
                 world.faults.watches_lag_until = until;
-                world.kube.compact();
+                world.expire_watches();
             }
             _ => {}
         }

@@ -2,9 +2,9 @@
 //! operator's records.
 
 use super::{
-    api_server::{Key, key, namespace},
     connect_model::{Config, ConnectModel, Connector, state_for},
     manifests::{CONNECT, TENANT_NAMESPACE},
+    objects::{Key, key, namespace},
     platform::used_acls,
     world::{ClusterState, Ms, SimulatedGrant, World},
 };

@@ -20,6 +20,7 @@ mod harness;
 mod history;
 mod invariants;
 mod manifests;
+mod objects;
 mod platform;
 mod scenarios;
 mod world;

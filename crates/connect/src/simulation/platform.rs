@@ -2,9 +2,9 @@
 //! processes, and the operator's controllers for users and topics.
 
 use super::{
-    api_server::{KINDS, Key, key},
     connect_model::{Config, Surroundings},
     manifests::TENANT_NAMESPACE,
+    objects::{KINDS, Key, key},
     world::{ClusterState, Ms, World},
 };
 use crate::{
@@ -104,7 +104,7 @@ pub fn used_acls(name: &str, config: &Config) -> AclSet {
 
 impl World {
     pub fn tick(&mut self) {
-        self.kube.time = self.time().to_string();
+        self.kube.store.now = self.time();
         if self.now.is_multiple_of(1000) {
             self.collect_garbage();
             self.run_stateful_sets();
@@ -121,7 +121,7 @@ impl World {
             self.check_continuously();
         }
         if self.now >= self.faults.watches_lag_until {
-            self.kube.send_events(self.now);
+            self.watch_cache.send_events(&self.kube.store, self.now);
         }
     }
 
@@ -189,6 +189,9 @@ impl World {
                 continue;
             }
 
+            if pod["spec"]["nodeName"].is_null() {
+                self.kube.update(&pod_key, |pod| pod["spec"]["nodeName"] = json!("machine"));
+            }
             if !self.run_downloads(&pod_key, &pod) || download_check::is_check(&pod) {
                 continue;
             }
@@ -204,7 +207,7 @@ impl World {
             if pod["status"]["conditions"][0]["status"] != ready {
                 let state = is_broken.then(|| json!({"waiting": {"reason": "ImagePullBackOff"}}));
                 let status = json!({
-                    "conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": self.kube.time}],
+                    "conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": self.time().to_string()}],
                     "initContainerStatuses": pod["status"]["initContainerStatuses"],
                     "containerStatuses": [{"name": "connect", "image": "missing", "state": state}],
                 });
@@ -248,8 +251,7 @@ impl World {
             return STOP_DELAY;
         }
 
-        let shortened = pod["metadata"]["deletionGracePeriodSeconds"].as_u64();
-        1000 * shortened.or(pod["spec"]["terminationGracePeriodSeconds"].as_u64()).unwrap()
+        1000 * pod["metadata"]["deletionGracePeriodSeconds"].as_u64().unwrap()
     }
 
     fn stop_pod(&mut self, pod: &Key, host: &str, delay: Ms) {

@@ -1,9 +1,9 @@
 //! The simulated surroundings of the reconcilers, and their [`Host`].
 
 use super::{
-    api_server::{Store, key},
     connect_model::{ConnectModel, Reply},
     manifests::{self, PREFIX, TENANT_NAMESPACE},
+    objects::{Objects, key},
     platform::WorkerProcess,
 };
 use crate::{
@@ -25,6 +25,7 @@ use ottla_api::{
     user::{AclRule, Operation},
 };
 use ottla_testkit::Rng;
+use ottla_testkit_kube::WatchCache;
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -120,7 +121,8 @@ pub struct World {
     /// Seconds that the wall clock has jumped ahead.
     pub skipped_seconds: i64,
     pub rng: Rng,
-    pub kube: Store,
+    pub kube: Objects,
+    pub watch_cache: WatchCache,
     pub kafka: Kafka,
     /// By DNS name.
     pub workers: BTreeMap<String, WorkerProcess>,
@@ -136,11 +138,12 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64) -> Self {
-        let mut world = Self {
+        Self {
             now: 0,
             skipped_seconds: 0,
             rng: Rng::new(seed),
-            kube: Store::default(),
+            kube: Objects::new(Timestamp::from_second(START_SECOND).unwrap()),
+            watch_cache: WatchCache::default(),
             kafka: Kafka::default(),
             workers: BTreeMap::new(),
             late_writes: Vec::new(),
@@ -150,9 +153,7 @@ impl World {
             counts: Counts::default(),
             checks: Default::default(),
             log: Vec::new(),
-        };
-        world.kube.time = world.time().to_string();
-        world
+        }
     }
 
     pub fn time(&self) -> Timestamp {
@@ -166,6 +167,12 @@ impl World {
 
     pub fn log(&mut self, line: impl std::fmt::Display) {
         self.log.push(format!("{:7.1} {line}", Duration::from_millis(self.now).as_secs_f64()));
+    }
+
+    /// Ends all watches, so that they miss events and have to list again.
+    pub fn expire_watches(&mut self) {
+        self.watch_cache.drop_watches();
+        self.watch_cache.compact(&self.kube.store);
     }
 
     pub fn operator_wrote(&mut self, line: String) {

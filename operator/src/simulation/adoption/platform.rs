@@ -5,7 +5,7 @@ use super::{AdoptionRun, source};
 use crate::{
     clock,
     simulation::{
-        api::{Actor, Key, Store, items, store::WriteResult, text},
+        api::{Actor, Key, Store, WriteResult, items, text},
         kafka::Kafka,
         kubelet::Volume,
         manifests::NAMESPACE,
@@ -20,6 +20,7 @@ use ottla_adoption::{
 };
 use ottla_api::names;
 use ottla_quorum::{MetadataVersion, image::ConfigResource};
+use ottla_testkit_kube::matches_label_selector;
 use ottla_wire::{
     Str,
     records::metadata::{
@@ -80,13 +81,9 @@ impl AdoptionRun {
     }
 
     fn select(&self, kind: &str, namespace: &str, selector: &str) -> Vec<Value> {
-        let has = |object: &Value, term: &str| match term.split_once('=') {
-            Some((name, value)) => object["metadata"]["labels"][name] == value,
-            None => term.is_empty() || !object["metadata"]["labels"][term].is_null(),
-        };
         let all = self.world.lock().kube.list(&key(kind, "").kind, namespace);
         all.iter()
-            .filter(|object| selector.split(',').all(|term| has(object, term)))
+            .filter(|object| matches_label_selector(object, selector))
             .map(|object| Value::clone(object))
             .collect()
     }

@@ -5,7 +5,7 @@ use crate::{
     certificates::{CertificateInfo, text},
     clock,
     simulation::{
-        api::{Object, store::timestamp},
+        api::{Object, timestamp},
         world::Ms,
     },
 };

@@ -1,129 +1,64 @@
 //! The API server's objects: UIDs, resource versions, generations, finalizers and graceful deletion.
 
-use super::{NAMESPACES, PODS, PVCS, SERVICES, fields::Owners, items, text};
-use crate::clock;
-use k8s_openapi::api::core::v1::Secret;
-use serde::Deserialize;
+use crate::{
+    fields::Owners,
+    kinds::{NAMESPACES, PODS, PVCS, SERVICES},
+    object::{Key, Object, has_default_status, items, timestamp},
+    rejection::Rejection,
+};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
-    ops::Deref,
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
-
-/// Identifies an object. `kind` is the plural of its URL, and `namespace` is empty if it has none.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Key {
-    pub kind: String,
-    pub namespace: String,
-    pub name: String,
-}
-
-impl Key {
-    pub fn new(kind: &str, namespace: &str, name: &str) -> Self {
-        Self { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
-    }
-
-    /// Another object in the same namespace.
-    pub fn sibling(&self, kind: &str, name: &str) -> Self {
-        Self::new(kind, &self.namespace, name)
-    }
-}
-
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.kind, self.name)
-    }
-}
-
-/// One version of an object.
-#[derive(Debug)]
-pub struct Object {
-    pub key: Key,
-    value: Value,
-    owners: Owners,
-    json: OnceLock<String>,
-}
-
-impl Deref for Object {
-    type Target = Value;
-
-    fn deref(&self) -> &Value {
-        &self.value
-    }
-}
-
-impl Object {
-    pub fn json(&self) -> &str {
-        self.json.get_or_init(|| self.value.to_string())
-    }
-
-    pub fn uid(&self) -> &str {
-        text(&self["metadata"]["uid"])
-    }
-
-    pub fn is_terminating(&self) -> bool {
-        !self["metadata"]["deletionTimestamp"].is_null()
-    }
-
-    /// A condition of the status, or null.
-    pub fn condition(&self, type_: &str) -> &Value {
-        items(&self["status"]["conditions"])
-            .iter()
-            .find(|condition| condition["type"] == type_)
-            .unwrap_or(&Value::Null)
-    }
-
-    pub fn is_ready(&self) -> bool {
-        self.condition("Ready")["status"] == "True"
-    }
-
-    pub fn secret(&self) -> Secret {
-        Secret::deserialize(&self.value).unwrap()
-    }
-}
 
 /// The author of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Actor {
+    /// The code under test.
     Operator,
+    /// A person, a GitOps tool or the kubectl plugin.
     User,
+    /// A controller or a kubelet.
     Kubernetes,
 }
 
 /// A write that changed something. Its resource version is its position in the log, from 1.
 #[derive(Clone, Debug)]
 pub struct Change {
+    /// `None` if the object is new.
     pub before: Option<Arc<Object>>,
     /// The new version, or the last one if the object is removed.
     pub after: Arc<Object>,
+    /// Whether the object is gone.
     pub is_removed: bool,
+    /// The author.
     pub by: Actor,
 }
 
-/// A rejected request: HTTP status, reason and message.
-#[derive(Debug)]
-pub struct Rejection(pub u16, pub &'static str, pub String);
-
+/// The object after a write.
 pub type WriteResult = Result<Arc<Object>, Rejection>;
 
-pub fn not_found(key: &Key) -> Rejection {
-    Rejection(404, "NotFound", format!("{key} not found"))
-}
-
+/// All objects and their history.
 #[derive(Default)]
 pub struct Store {
     objects: BTreeMap<Key, Arc<Object>>,
+    /// The log of all writes.
     pub changes: Vec<Change>,
+    /// The time for the timestamps of objects. The simulation sets it.
+    pub now: Timestamp,
     /// Status fields that the operator sets with merge patches. Applying a status does not remove them.
     pub patched_status_fields: BTreeSet<String>,
     /// Whether new Services get an address. Only `cluster-ip` listeners and adopted nodes need one.
     pub allocates_cluster_ips: bool,
+    /// Whether an object that is marked for deletion gets a new generation, as it does in Kubernetes.
+    pub increments_generation_on_deletion: bool,
     node_ports: u16,
 }
 
 impl Store {
+    /// The current version of an object.
     pub fn get(&self, key: &Key) -> Option<Arc<Object>> {
         self.objects.get(key).cloned()
     }
@@ -135,12 +70,13 @@ impl Store {
         from.take_while(|(key, _)| is_in(key)).map(|(_, object)| Arc::clone(object)).collect()
     }
 
+    /// The objects of all kinds.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Object>> {
         self.objects.values()
     }
 
     /// The objects of a kind as they were at an earlier resource version.
-    pub fn list_at(&self, kind: &str, version: usize) -> Vec<Arc<Object>> {
+    pub(crate) fn list_at(&self, kind: &str, version: usize) -> Vec<Arc<Object>> {
         let mut all: BTreeMap<_, _> =
             self.list(kind, "").into_iter().map(|object| (object.key.clone(), object)).collect();
         for change in self.changes[version..].iter().rev().filter(|change| change.after.key.kind == kind) {
@@ -150,6 +86,7 @@ impl Store {
         all.into_values().collect()
     }
 
+    /// Creates an object. Its namespace must exist.
     pub fn create(&mut self, key: &Key, value: Value, by: Actor) -> WriteResult {
         if self.objects.contains_key(key) {
             return Err(Rejection(409, "AlreadyExists", format!("{key} already exists")));
@@ -170,8 +107,8 @@ impl Store {
 
     /// Changes an object. A UID or resource version that `change` sets is a precondition.
     pub fn update(&mut self, key: &Key, by: Actor, change: impl FnOnce(&mut Value)) -> WriteResult {
-        let before = self.get(key).ok_or_else(|| not_found(key))?;
-        let mut value = before.value.clone();
+        let before = self.get(key).ok_or_else(|| Rejection::not_found(key))?;
+        let mut value = Value::clone(&before);
         let mut owners = before.owners.clone();
         change(&mut value);
         if ["metadata", "spec", "data"].iter().any(|part| value[part] != before[part]) {
@@ -180,6 +117,7 @@ impl Store {
         self.replace(before, value, owners, by)
     }
 
+    /// Applies a JSON merge patch.
     pub fn patch(&mut self, key: &Key, by: Actor, patch: &Value) -> WriteResult {
         self.update(key, by, |value| json_patch::merge(value, patch))
     }
@@ -188,7 +126,7 @@ impl Store {
     pub fn apply(&mut self, key: &Key, config: &Value, is_forced: bool) -> WriteResult {
         let before = self.get(key);
         let (mut value, mut owners) =
-            before.as_ref().map(|object| (object.value.clone(), object.owners.clone())).unwrap_or_default();
+            before.as_ref().map(|object| (Value::clone(object), object.owners.clone())).unwrap_or_default();
         let conflict = |field| Rejection(409, "Conflict", format!("{key}: another manager owns {field}"));
         owners.apply(&mut value, config, is_forced).map_err(conflict)?;
 
@@ -201,7 +139,12 @@ impl Store {
 
     /// Deletes an object, or marks it if it has finalizers or is a scheduled pod.
     pub fn delete(&mut self, key: &Key, by: Actor) -> WriteResult {
-        let before = self.get(key).ok_or_else(|| not_found(key))?;
+        self.delete_with_grace(key, by, None)
+    }
+
+    /// `seconds` replaces a pod's grace period. A kubelet does not cut short one that has begun.
+    pub(crate) fn delete_with_grace(&mut self, key: &Key, by: Actor, seconds: Option<i64>) -> WriteResult {
+        let before = self.get(key).ok_or_else(|| Rejection::not_found(key))?;
         if before.is_terminating() {
             return Ok(before);
         }
@@ -211,28 +154,32 @@ impl Store {
             return Ok(self.remove(before, by));
         }
 
-        let grace = before["spec"]["terminationGracePeriodSeconds"].as_i64().unwrap_or_default();
-        let mut value = before.value.clone();
-        value["metadata"]["deletionTimestamp"] = timestamp(grace);
+        let grace = seconds.or(before["spec"]["terminationGracePeriodSeconds"].as_i64()).unwrap_or_default();
+        let mut value = Value::clone(&before);
+        value["metadata"]["deletionTimestamp"] = timestamp(self.now, grace);
         value["metadata"]["deletionGracePeriodSeconds"] = json!(grace);
+        if self.increments_generation_on_deletion {
+            increment_generation(&mut value, &before);
+        }
         let owners = before.owners.clone();
         Ok(self.commit(key, value, owners, false, by))
     }
 
     /// Removes an object at once.
     pub fn remove(&mut self, object: Arc<Object>, by: Actor) -> Arc<Object> {
-        self.commit(&object.key, object.value.clone(), Owners::default(), true, by)
+        self.commit(&object.key, Value::clone(&object), Owners::default(), true, by)
     }
 
     fn insert(&mut self, key: &Key, mut value: Value, owners: Owners, by: Actor) -> WriteResult {
         let namespace = Key::new(NAMESPACES, "", &key.namespace);
-        if !key.namespace.is_empty() && self.get(&namespace).ok_or(not_found(&namespace))?.is_terminating() {
+        if !key.namespace.is_empty()
+            && self.get(&namespace).ok_or_else(|| Rejection::not_found(&namespace))?.is_terminating()
+        {
             return Err(Rejection(403, "Forbidden", format!("{namespace} is being terminated")));
         }
 
         let uid = format!("uid-{:06}", self.changes.len());
-        let server_metadata =
-            json!({"name": key.name, "uid": uid, "generation": 1, "creationTimestamp": timestamp(0)});
+        let server_metadata = json!({"name": key.name, "uid": uid, "generation": 1, "creationTimestamp": timestamp(self.now, 0)});
         json_patch::merge(&mut value["metadata"], &server_metadata);
         if !key.namespace.is_empty() {
             value["metadata"]["namespace"] = json!(key.namespace);
@@ -267,14 +214,14 @@ impl Store {
         }
 
         self.allocate_node_ports(key, &mut value, &before);
-        if value == before.value {
-            let same = Arc::new(Object { key: key.clone(), value, owners, json: before.json.clone() });
+        if value == **before {
+            let same = Arc::new(before.with_owners(owners));
             self.objects.insert(key.clone(), Arc::clone(&same));
             return Ok(same);
         }
 
         if value["spec"] != before["spec"] {
-            value["metadata"]["generation"] = json!(before["metadata"]["generation"].as_i64().unwrap() + 1);
+            increment_generation(&mut value, &before);
         }
         let is_finalized = before.is_terminating() && items(&value["metadata"]["finalizers"]).is_empty();
         Ok(self.commit(key, value, owners, is_finalized && key.kind != PODS, by))
@@ -309,7 +256,7 @@ impl Store {
             value["status"] = ottla_api::conditions::initial_status();
         }
 
-        let after = Arc::new(Object { key: key.clone(), value, owners, json: OnceLock::new() });
+        let after = Arc::new(Object::new(key, value, owners));
         let before = if is_removed {
             self.objects.remove(key)
         } else {
@@ -320,12 +267,6 @@ impl Store {
     }
 }
 
-/// Whether the object is one of Ottla's resources with a status.
-pub fn has_default_status(key: &Key, object: &Value) -> bool {
-    text(&object["apiVersion"]).starts_with(ottla_api::GROUP) && key.kind != super::OBJECT_STORES
-}
-
-/// The time in `seconds` from now, in Kubernetes' format.
-pub fn timestamp(seconds: i64) -> Value {
-    json!(jiff::Timestamp::from_second(clock::now().as_second() + seconds).unwrap().to_string())
+fn increment_generation(value: &mut Value, before: &Value) {
+    value["metadata"]["generation"] = json!(before["metadata"]["generation"].as_i64().unwrap() + 1);
 }

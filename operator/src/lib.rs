@@ -23,7 +23,6 @@ pub mod ids;
 pub mod kafka;
 pub mod kube_nodes;
 pub mod lease;
-mod memo;
 pub mod metadata;
 pub mod ownership;
 mod records;

@@ -27,12 +27,6 @@ pub fn is_ca_or_truststore(cluster: &str, secret: &str) -> bool {
     secret == names::trust_secret(cluster) || ca_secrets(cluster).iter().any(|name| name == secret)
 }
 
-/// The base64 text of each certificate, without white space. Its SHA-256 is the fingerprint.
-pub fn certificate_bodies(pem: &str) -> impl Iterator<Item = String> {
-    let blocks = pem.split("-----BEGIN CERTIFICATE-----").skip(1);
-    blocks.filter_map(|block| Some(block.split_once("-----END")?.0.split_whitespace().collect::<String>()))
-}
-
 /// The versions of the exported objects. If any of them changes, the export is out of date.
 #[derive(Debug, Default)]
 pub struct ExportedVersions(BTreeSet<String>);

@@ -16,6 +16,7 @@ mod hash;
 #[cfg(feature = "admin")]
 mod identity;
 mod login;
+pub mod memo;
 #[cfg(feature = "partition")]
 pub mod partition;
 mod pipeline;

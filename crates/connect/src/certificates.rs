@@ -5,15 +5,15 @@
 //! restart.
 
 use crate::json;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use ottla_api::names::{CA_FILE, CERTIFICATE_FILE, KEY_FILE};
-use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
+use ottla_client::admin::CertificatePurpose;
+use ottla_pki::{
+    CaProfile, CaScope, CertificateInfo, DAY, DesiredCertificate, KeyPair, PkiError, Signer, StorePassword,
+    add_seconds, generate_key, key_store, trust_store,
 };
 use serde_json::{Value, json};
-use x509_parser::pem::parse_x509_pem;
+use std::collections::BTreeSet;
 
 /// In the workers' Secret: their key and certificate. Jetty cannot read PEM.
 pub const KEYSTORE_FILE: &str = "keystore.p12";
@@ -23,23 +23,21 @@ pub const TRUSTSTORE_FILE: &str = "truststore.p12";
 pub const STORE_PASSWORD: &str = "ottla-connect";
 
 const CA_KEY_FILE: &str = "ca.key";
-const DAY: i64 = 86_400;
-const CA_VALIDITY: SignedDuration = SignedDuration::from_secs(3650 * DAY);
-/// Longer than a leaf's validity, so that no leaf outlives its CA.
-const CA_RENEWAL: SignedDuration = SignedDuration::from_secs(730 * DAY);
-const LEAF_VALIDITY: SignedDuration = SignedDuration::from_secs(365 * DAY);
-const LEAF_RENEWAL: SignedDuration = SignedDuration::from_secs(120 * DAY);
-/// Allows for clock skew.
-const BACKDATE: SignedDuration = SignedDuration::from_secs(300);
+const CA_PROFILE: CaProfile<'_> = CaProfile {
+    common_name: "Kafka Connect CA",
+    organization: None,
+    scope: CaScope::Leaves,
+    validity: 3650 * DAY,
+};
+/// Longer than a leaf's validity, so that no leaf is cut short by the expiry of its CA.
+const CA_RENEWAL: i64 = 730 * DAY;
+const LEAF_VALIDITY: i64 = 365 * DAY;
+const LEAF_RENEWAL: i64 = 120 * DAY;
 
 /// A failure to issue a certificate.
 #[derive(Debug, thiserror::Error)]
-pub enum CertificateError {
-    #[error("failed to issue a certificate for the REST API: {0}")]
-    Signing(#[from] rcgen::Error),
-    #[error("failed to create a PKCS12 keystore for the REST API: {0}")]
-    Store(#[from] p12_keystore::error::Error),
-}
+#[error("cannot secure the REST API: {0}")]
+pub struct CertificateError(#[from] PkiError);
 
 /// The holder of a leaf certificate.
 #[derive(Clone, Copy, Debug)]
@@ -50,38 +48,50 @@ pub enum Holder<'a> {
     Client,
 }
 
-/// A CA certificate and its key.
-pub struct RestAuthority {
-    certificate: String,
-    key: KeyPair,
+impl Holder<'_> {
+    fn desired_certificate(self) -> DesiredCertificate {
+        let (subject, names, purpose) = match self {
+            Self::Workers(host) => {
+                ("worker", [host.to_owned(), format!("*.{host}")].into(), CertificatePurpose::Both)
+            }
+            Self::Client => ("client", BTreeSet::new(), CertificatePurpose::Client),
+        };
+        DesiredCertificate {
+            subject: subject.to_owned(),
+            organization: None,
+            names,
+            purpose,
+            validity: LEAF_VALIDITY,
+            renew_before: Some(LEAF_RENEWAL),
+        }
+    }
 }
+
+/// The CA of one `KafkaConnect`.
+pub struct RestAuthority(Signer);
 
 impl RestAuthority {
     /// Reads the CA from its Secret. `None` if that is damaged or due for renewal.
     pub fn read(secret: &Value, now: Timestamp) -> Option<Self> {
-        let certificate = json::secret_text(secret, CA_FILE)?;
-        let key = read_key(secret, CA_KEY_FILE)?;
-        is_usable(&certificate, &key, now.checked_add(CA_RENEWAL).ok()?).then_some(Self { certificate, key })
+        let signer =
+            Signer::read(&json::secret_text(secret, CA_FILE)?, &json::secret_text(secret, CA_KEY_FILE)?)?;
+        (add_seconds(now, CA_RENEWAL) < signer.info.not_after).then_some(Self(signer))
     }
 
     /// Issues a CA certificate, with the key in the `previous` Secret if that has one.
     pub fn issue(previous: Option<&Value>, now: Timestamp) -> Result<Self, CertificateError> {
         let key = match previous.and_then(|secret| read_key(secret, CA_KEY_FILE)) {
             Some(key) => key,
-            None => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?,
+            None => generate_key()?,
         };
-
-        let mut params = params("Kafka Connect CA", Vec::new(), now, CA_VALIDITY)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        Ok(Self { certificate: params.self_signed(&key)?.pem(), key })
+        Ok(Self(Signer::self_signed(&CA_PROFILE, now, &key)?))
     }
 
     /// The `data` of its Secret.
     pub fn data(&self) -> Value {
         json!({
-            CA_FILE: json::secret_value(&self.certificate),
-            CA_KEY_FILE: json::secret_value(self.key.serialize_pem()),
+            CA_FILE: json::secret_value(&self.0.certificate),
+            CA_KEY_FILE: json::secret_value(&self.0.key),
         })
     }
 
@@ -89,38 +99,28 @@ impl RestAuthority {
     pub fn is_current(&self, secret: &Value, holder: Holder<'_>, now: Timestamp) -> bool {
         let has_stores =
             [KEYSTORE_FILE, TRUSTSTORE_FILE].iter().all(|key| json::secret_bytes(secret, key).is_some());
-        let leaf = json::secret_text(secret, CERTIFICATE_FILE).zip(read_key(secret, KEY_FILE));
-        let until = now.checked_add(LEAF_RENEWAL).unwrap_or(Timestamp::MAX);
 
-        json::secret_text(secret, CA_FILE).as_ref() == Some(&self.certificate)
+        json::secret_text(secret, CA_FILE).as_ref() == Some(&self.0.certificate)
             && (has_stores || matches!(holder, Holder::Client))
-            && leaf.is_some_and(|(certificate, key)| is_usable(&certificate, &key, until))
+            && read_leaf(secret).is_some_and(|leaf| now < holder.desired_certificate().renewal_time(&leaf))
     }
 
     /// Issues a leaf certificate, and returns the `data` of its Secret.
     pub fn issue_leaf(&self, holder: Holder<'_>, now: Timestamp) -> Result<Value, CertificateError> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-        let issuer = Issuer::from_ca_cert_pem(&self.certificate, &self.key)?;
-        let certificate = leaf_params(holder, now)?.signed_by(&key, &issuer)?;
+        let desired = holder.desired_certificate();
+        let leaf = desired.issue(&self.0, now, &generate_key()?)?;
 
         let mut data = json!({
-            CA_FILE: json::secret_value(&self.certificate),
-            CERTIFICATE_FILE: json::secret_value(certificate.pem()),
-            KEY_FILE: json::secret_value(key.serialize_pem()),
+            CA_FILE: json::secret_value(&self.0.certificate),
+            CERTIFICATE_FILE: json::secret_value(&leaf.certificate),
+            KEY_FILE: json::secret_value(&leaf.key),
         });
         if let Holder::Workers(_) = holder {
-            let (_, ca) = parse_x509_pem(self.certificate.as_bytes())
-                .map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
-            let private_key = PrivateKey::from_der(&key.serialize_der())?;
-            let chain = PrivateKeyChain::new(
-                b"worker".as_slice(),
-                private_key,
-                [Certificate::from_der(certificate.der())?],
-            );
-            let trusted = KeyStoreEntry::Certificate(Certificate::from_der(&ca.contents)?);
-
-            json::set(&mut data, &[KEYSTORE_FILE], store("worker", KeyStoreEntry::PrivateKeyChain(chain))?);
-            json::set(&mut data, &[TRUSTSTORE_FILE], store("ca", trusted)?);
+            let password = StorePassword::Public(STORE_PASSWORD);
+            let keystore = key_store(&leaf, &desired.subject, password)?;
+            let truststore = trust_store(&self.0.certificate, password)?;
+            json::set(&mut data, &[KEYSTORE_FILE], json::secret_value(keystore));
+            json::set(&mut data, &[TRUSTSTORE_FILE], json::secret_value(truststore));
         }
         Ok(data)
     }
@@ -131,66 +131,23 @@ pub fn salt(ca_secret: &Value) -> String {
     json::digest(ca_secret.get("data").and_then(|data| data.get(CA_KEY_FILE)).unwrap_or(&Value::Null))
 }
 
-fn leaf_params(holder: Holder<'_>, now: Timestamp) -> Result<CertificateParams, rcgen::Error> {
-    use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-    let (subject, names, purposes) = match holder {
-        Holder::Workers(host) => {
-            ("worker", vec![host.to_owned(), format!("*.{host}")], vec![ServerAuth, ClientAuth])
-        }
-        Holder::Client => ("client", Vec::new(), vec![ClientAuth]),
-    };
-
-    let mut params = params(subject, names, now, LEAF_VALIDITY)?;
-    params.is_ca = IsCa::ExplicitNoCa;
-    params.use_authority_key_identifier_extension = true;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = purposes;
-    Ok(params)
-}
-
-fn params(
-    subject: &str,
-    names: Vec<String>,
-    now: Timestamp,
-    validity: SignedDuration,
-) -> Result<CertificateParams, rcgen::Error> {
-    let at = |offset: i64| {
-        time::OffsetDateTime::from_unix_timestamp(now.as_second() + offset).map_err(|_| rcgen::Error::Time)
-    };
-
-    let mut params = CertificateParams::new(names)?;
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, subject);
-    params.not_before = at(-BACKDATE.as_secs())?;
-    params.not_after = at(validity.as_secs())?;
-    Ok(params)
-}
-
-fn store(alias: &str, entry: KeyStoreEntry) -> Result<Value, CertificateError> {
-    let mut store = KeyStore::new();
-    store.add_entry(alias, entry);
-    // The password is public, so more iterations would only block the operator's thread.
-    Ok(json::secret_value(store.writer(STORE_PASSWORD).encryption_iterations(2).mac_iterations(2).write()?))
-}
-
 fn read_key(secret: &Value, key: &str) -> Option<KeyPair> {
     KeyPair::from_pem(&json::secret_text(secret, key)?).ok()
 }
 
-/// Whether the certificate belongs to `key` and is valid until then.
-fn is_usable(certificate: &str, key: &KeyPair, until: Timestamp) -> bool {
-    let Ok((_, pem)) = parse_x509_pem(certificate.as_bytes()) else { return false };
-    pem.parse_x509().is_ok_and(|parsed| {
-        parsed.public_key().raw == key.subject_public_key_info()
-            && parsed.validity().not_after.timestamp() > until.as_second()
-    })
+/// `None` unless the Secret has a certificate and its key.
+fn read_leaf(secret: &Value) -> Option<CertificateInfo> {
+    let key = json::secret_text(secret, KEY_FILE)?;
+    CertificateInfo::read(&json::secret_text(secret, CERTIFICATE_FILE)?).filter(|leaf| leaf.matches_key(&key))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_client::admin::{CertificatePurpose, Identity, UnixTime};
-    use std::time::Duration;
+    use crate::fixtures::released;
+    use ottla_client::admin::{Identity, UnixTime};
+    use std::{collections::BTreeMap, time::Duration};
+    use x509_parser::{oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME, pem::parse_x509_pem};
 
     const WORKERS: Holder<'_> = Holder::Workers("pipes-connect.shop.svc");
 
@@ -204,6 +161,42 @@ mod tests {
             Identity::read(&bytes(leaf, CERTIFICATE_FILE), &bytes(leaf, KEY_FILE), &bytes(truster, CA_FILE));
         let at = UnixTime::since_unix_epoch(Duration::from_secs(day(on).as_second().unsigned_abs()));
         identity.unwrap().check(CertificatePurpose::Both, at).is_ok()
+    }
+
+    /// The fields and the extensions. The order of the host names has no meaning, so they are a set.
+    fn contents(certificate: &str) -> (CertificateInfo, BTreeMap<String, (bool, Vec<u8>)>) {
+        let (_, block) = parse_x509_pem(certificate.as_bytes()).unwrap();
+        let mut extensions = BTreeMap::new();
+        for extension in block.parse_x509().unwrap().extensions() {
+            if extension.oid != OID_X509_EXT_SUBJECT_ALT_NAME {
+                extensions.insert(extension.oid.to_string(), (extension.critical, extension.value.to_vec()));
+            }
+        }
+        (CertificateInfo::read(certificate).unwrap(), extensions)
+    }
+
+    #[test]
+    fn the_certificates_of_the_first_release_are_kept_and_new_ones_have_the_same_contents() {
+        let issued_at = "2027-01-09T14:15:48Z".parse().unwrap();
+        let stored_ca = released("Secret", "files-connect-ca");
+        let ca = RestAuthority::read(&stored_ca, issued_at).unwrap();
+        assert_eq!(ca.data(), stored_ca["data"]);
+
+        let new_ca = RestAuthority::issue(Some(&stored_ca), issued_at).unwrap();
+        assert_eq!(contents(&new_ca.0.certificate), contents(&ca.0.certificate));
+        assert_eq!(new_ca.0.key, ca.0.key);
+
+        let host = ottla_api::connect::names::service_host("files", "shop");
+        for (name, holder) in
+            [("files-connect-tls", Holder::Workers(&host)), ("files-connect-client", Holder::Client)]
+        {
+            let stored = released("Secret", name);
+            assert!(ca.is_current(&stored, holder, issued_at), "{name}");
+
+            let key = read_key(&stored, KEY_FILE).unwrap();
+            let new = holder.desired_certificate().sign(&ca.0, issued_at, &key).unwrap();
+            assert_eq!(contents(&new), contents(&json::secret_text(&stored, CERTIFICATE_FILE).unwrap()));
+        }
     }
 
     #[test]
@@ -222,7 +215,10 @@ mod tests {
         let ca = RestAuthority::issue(None, day(0)).unwrap();
         let leaf = json!({"data": ca.issue_leaf(WORKERS, day(0)).unwrap()});
 
-        assert_eq!(read_key(&leaf, KEY_FILE).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
+        assert_eq!(
+            read_key(&leaf, KEY_FILE).unwrap().algorithm(),
+            read_key(&released("Secret", "demo-admin-ca"), CA_KEY_FILE).unwrap().algorithm()
+        );
     }
 
     #[test]

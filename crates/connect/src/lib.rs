@@ -12,6 +12,8 @@ mod certificates;
 mod config_topic;
 mod connector;
 mod controller;
+#[cfg(test)]
+mod fixtures;
 pub mod host;
 mod json;
 mod kubernetes;

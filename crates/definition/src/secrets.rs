@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ottla_api::export::{ca_secrets, certificate_bodies, is_ca_or_truststore};
+use ottla_api::export::{ca_secrets, is_ca_or_truststore};
 use ottla_api::names;
 use ottla_client::admin::fingerprint;
+use ottla_pki::pem::certificate_bodies;
 use serde_json::Value;
 
 use crate::object::{SECRET, kind, label, name, secret_text};

@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
-use aws_lc_rs::encoding::AsDer as _;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ottla_api::names;
 
@@ -72,12 +70,11 @@ fn obtain(
 }
 
 fn request(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result<Credentials> {
-    let keygen_error = |_| anyhow!("failed to generate a key for the plugin's client certificate");
-    let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(keygen_error)?;
-    let key = pem("PRIVATE KEY", pair.to_pkcs8v1().map_err(keygen_error)?.as_ref());
-    let public_key = pem("PUBLIC KEY", pair.public_key().as_der().map_err(keygen_error)?.as_ref());
+    let pair =
+        ottla_pki::generate_key().context("failed to generate a key for the plugin's client certificate")?;
+    let public_key = pair.public_key_pem();
     let mut random = [0; 8];
-    aws_lc_rs::rand::fill(&mut random).map_err(keygen_error)?;
+    aws_lc_rs::rand::fill(&mut random).map_err(|_| anyhow!("failed to generate random bytes"))?;
     let id = format!("{:016x}", u64::from_be_bytes(random));
 
     let reference = cluster.reference();
@@ -86,7 +83,7 @@ fn request(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result
     let response = await_response(run, cluster, &id, timeout);
     // A leftover annotation is harmless: the certificate expires an hour after the annotation's timestamp.
     let _ = run(&["annotate", &reference, &format!("{ANNOTATION_PREFIX}{id}-")]);
-    response.map(|(certificate, ca)| Credentials { key, certificate, ca })
+    response.map(|(certificate, ca)| Credentials { key: pair.serialize_pem(), certificate, ca })
 }
 
 /// The certificate and the CA bundle.
@@ -125,16 +122,11 @@ fn read_secret(run: Run<'_>, secret: &str) -> anyhow::Result<Credentials> {
     Ok(Credentials { key: file("tls.key")?, certificate: file("tls.crt")?, ca: file("ca.crt")? })
 }
 
-fn pem(label: &str, der: &[u8]) -> String {
-    // 48 bytes are one line of 64 characters.
-    let lines: String = der.chunks(48).map(|chunk| BASE64_STANDARD.encode(chunk) + "\n").collect();
-    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
 
+    use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{PrivatePkcs8KeyDer, SubjectPublicKeyInfoDer};
     use serde_json::json;

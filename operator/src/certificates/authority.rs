@@ -9,12 +9,11 @@
 //! exposed. The previous cluster CA is therefore retired as soon as no node needs it: nodes and the operator
 //! stop trusting it, and only the clients' truststore keeps it.
 
-pub use super::signer::Signer;
 use super::{BACKDATE_SECONDS, CertificateInfo, DAY, IssueError, add_seconds, bytes, split_bundle, text};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use ottla_api::{cluster::CaSpec, export::CA_ORIGIN_KEY, names};
-use rcgen::KeyPair;
+use ottla_pki::{CaProfile, CaScope, KeyPair, PkiError, Signer, is_bundle};
 use std::{collections::BTreeMap, fmt};
 
 /// The validity period of a generated CA, in seconds.
@@ -208,10 +207,10 @@ pub fn apply_ca_step(
     desired: &DesiredCa,
     (title, cluster): (&str, &str),
     now: Timestamp,
-    fresh_key: &mut impl FnMut() -> Result<KeyPair, rcgen::Error>,
+    fresh_key: &mut impl FnMut() -> Result<KeyPair, PkiError>,
 ) -> Result<CertificateAuthority, IssueError> {
     let mut generate = || -> Result<_, IssueError> {
-        let signer = Signer::generate((title, cluster), now, &fresh_key()?)?;
+        let signer = generate_signer(title, cluster, now, &fresh_key()?)?;
         Ok(CertificateAuthority { origin: desired.origin(), ..CertificateAuthority::new(signer) })
     };
     let mut new = || desired.user_provided.clone().map_or_else(&mut generate, Ok);
@@ -222,7 +221,7 @@ pub fn apply_ca_step(
         (CaStep::AddNext, Some(authority))
             if authority.origin == ADOPTED && !desired.replaces(&authority) =>
         {
-            let next = authority.current.renewed(now).ok_or(rcgen::Error::CouldNotParseCertificate)?;
+            let next = authority.current.renewed(now, CA_VALIDITY)?;
             CertificateAuthority {
                 next: Some(next),
                 origin: String::new(),
@@ -278,6 +277,19 @@ pub fn apply_ca_step(
         has_revoked: desired.spec.trust_former == Some(false) && (after.has_revoked || is_done),
         ..after
     })
+}
+
+fn generate_signer(title: &str, cluster: &str, now: Timestamp, key: &KeyPair) -> Result<Signer, PkiError> {
+    // The suffix gives distinct names to CAs that are trusted at the same time.
+    let suffix: String =
+        key.public_key_raw().iter().skip(1).take(4).map(|byte| format!("{byte:02x}")).collect();
+    let profile = CaProfile {
+        common_name: &format!("{title} {suffix}"),
+        organization: Some(cluster),
+        scope: CaScope::Unconstrained,
+        validity: CA_VALIDITY,
+    };
+    Signer::self_signed(&profile, now, key)
 }
 
 /// Removes expired and duplicate certificates from a PEM bundle.
@@ -368,9 +380,8 @@ impl CertificateAuthority {
             }
         }
 
-        let is_valid = |pem: &str| split_bundle(pem).count() == pem.matches("-----BEGIN").count().max(1);
         let bundle =
-            [old, cross, parents, retired].into_iter().find(|key| has(key) && !is_valid(part(key)))?;
+            [old, cross, parents, retired].into_iter().find(|key| has(key) && !is_bundle(part(key)))?;
         Some(format!("{bundle} is not a list of PEM certificates"))
     }
 
@@ -459,6 +470,7 @@ impl CertificateAuthority {
         let cross = self
             .current
             .cross_sign(next, now)
+            .ok()
             .filter(|_| parents_allow && !current_info.has_path_len_constraint)?;
         Some(
             split_bundle(&(cross + &self.cross_chain))

@@ -75,10 +75,7 @@ pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>
 
 /// The subject fingerprints of the CAs in a PEM bundle, for [`RevocationList::issuers`].
 pub fn issuers(bundle: &str) -> impl Iterator<Item = String> {
-    split_bundle(bundle).filter_map(|(pem, _)| {
-        let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?;
-        Some(fingerprint(pem.parse_x509().ok()?.subject().as_raw()))
-    })
+    split_bundle(bundle).map(|(_, ca)| fingerprint(&ca.raw_subject))
 }
 
 /// The merge patch that stores `list` in the CA's Secret, or `None` if it is up to date. The user and cluster
@@ -123,7 +120,7 @@ mod tests {
 
     #[test]
     fn prunes_entries_on_expiry_or_from_a_long_list_after_ca_replacement() {
-        let mut key = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        let mut key = ottla_pki::generate_key;
         let mut ca =
             |day| apply_ca_step(None, &DesiredCa::default(), ("Clients", "demo"), at(day), &mut key).unwrap();
         let first = ca(-1);

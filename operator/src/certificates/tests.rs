@@ -1,18 +1,16 @@
 use super::*;
-use authority::{CaStep, DesiredCa, GenerateReason, LEAD_TIME, Signer, apply_ca_step, next_ca_step};
+use authority::{CaStep, DesiredCa, GenerateReason, LEAD_TIME, apply_ca_step, next_ca_step};
+use jiff::Timestamp;
 use ottla_client::admin::CertificatePurpose;
-use rcgen::KeyPair;
+use ottla_pki::{Signer, generate_key};
+use std::collections::BTreeSet;
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
 
-fn fresh_key() -> Result<KeyPair, rcgen::Error> {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-}
-
 fn generate_ca(now: Timestamp) -> CertificateAuthority {
-    apply_ca_step(None, &DesiredCa::default(), ("Test CA", "demo"), now, &mut fresh_key).unwrap()
+    apply_ca_step(None, &DesiredCa::default(), ("Test CA", "demo"), now, &mut generate_key).unwrap()
 }
 
 fn user() -> DesiredCertificate {
@@ -69,12 +67,12 @@ fn user_certificate_is_reissued_near_expiry_or_when_the_signing_ca_changes() {
     let start = at(1_790_000_000);
     let authority = generate_ca(start);
     let template = user();
-    assert_eq!(template.issue_reason(None, &authority, start), Some(IssueReason::Missing));
+    assert_eq!(template.issue_reason(None, &authority.current, start), Some(IssueReason::Missing));
 
-    let leaf = template.issue(&authority, start, &fresh_key().unwrap()).unwrap();
+    let leaf = template.issue(&authority.current, start, &generate_key().unwrap()).unwrap();
     let existing = Some((leaf.certificate.as_str(), leaf.key.as_str()));
     let issue_reason = |authority: &CertificateAuthority, days: i64| {
-        template.issue_reason(existing, authority, add_seconds(start, days * DAY))
+        template.issue_reason(existing, &authority.current, add_seconds(start, days * DAY))
     };
     assert_eq!(issue_reason(&authority, 334), None);
     assert_eq!(issue_reason(&authority, 335), Some(IssueReason::Expiring));
@@ -85,60 +83,11 @@ fn user_certificate_is_reissued_near_expiry_or_when_the_signing_ca_changes() {
 
     let mut desired = DesiredCa { nodes_up_to_date: true, ..DesiredCa::default() };
     desired.spec.generation = Some(1);
-    let next = apply_ca_step(Some(authority), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
+    let next =
+        apply_ca_step(Some(authority), &desired, ("Test CA", "demo"), start, &mut generate_key).unwrap();
     assert_eq!(issue_reason(&next, 1), None, "the next CA does not sign yet");
-    let next = apply_ca_step(Some(next), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
+    let next = apply_ca_step(Some(next), &desired, ("Test CA", "demo"), start, &mut generate_key).unwrap();
     assert!(matches!(issue_reason(&next, 1), Some(IssueReason::Invalid(_))));
-}
-
-#[test]
-fn certificate_does_not_outlive_its_ca() {
-    let authority = generate_ca(at(1_790_000_000));
-    let not_after = authority.current.info.not_after;
-    let leaf = user().issue(&authority, add_seconds(not_after, -10 * DAY), &fresh_key().unwrap()).unwrap();
-
-    assert_eq!(CertificateInfo::read(&leaf.certificate).unwrap().not_after, not_after);
-    let existing = Some((&*leaf.certificate, &*leaf.key));
-    assert_eq!(
-        user().issue_reason(existing, &authority, add_seconds(not_after, -DAY)),
-        None,
-        "renewal would not extend it"
-    );
-}
-
-#[test]
-fn certificate_contains_dns_names_and_ip_addresses() {
-    let now = at(1_790_000_000);
-    let names = ["10.0.0.7", "2001:db8::7", "kafka.example.org"].map(str::to_owned);
-    let desired =
-        DesiredCertificate { names: names.clone().into(), purpose: CertificatePurpose::Both, ..user() };
-    let leaf = desired.issue(&generate_ca(now), now, &fresh_key().unwrap()).unwrap();
-
-    let info = CertificateInfo::read(&leaf.certificate).unwrap();
-    assert_eq!(info.names, names.into());
-    assert!(
-        !info.is_renewal_overdue(add_seconds(now, 304 * DAY))
-            && info.is_renewal_overdue(add_seconds(now, 305 * DAY)),
-        "valid for 365 days"
-    );
-}
-
-#[test]
-fn pkcs12_stores_round_trip() {
-    use p12_keystore::{KeyStore, Pkcs12ImportPolicy};
-    let now = at(1_790_000_000);
-    let one = generate_ca(now);
-    let other = generate_ca(now);
-    let read = |bytes: &[u8]| KeyStore::from_pkcs12(bytes, "secret", Pkcs12ImportPolicy::Strict).unwrap();
-
-    let both = one.trust_bundle() + &other.trust_bundle();
-    assert_eq!(read(&trust_store(&both, "secret").unwrap()).entries_len(), 2);
-    assert!(trust_store("-----BEGIN CERTIFICATE-----\nnonsense", "secret").is_err());
-
-    let leaf = user().issue(&one, now, &fresh_key().unwrap()).unwrap();
-    let store = read(&key_store(&leaf, "ada", "secret").unwrap());
-    let (alias, chain) = store.private_key_chain().unwrap();
-    assert_eq!((alias, chain.certs().len()), ("ada", 1));
 }
 
 /// Runs a shell script in `directory`, and returns its output.
@@ -168,7 +117,7 @@ fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files
         let ca = user_provided::read_ca(&secret, BTreeSet::new(), now).unwrap();
         let previous = generate_ca(now).current;
         for (name, pem) in [
-            ("leaf", user().sign(&ca, now, &fresh_key().unwrap()).unwrap()),
+            ("leaf", user().sign(&ca.current, now, &generate_key().unwrap()).unwrap()),
             ("cross", previous.cross_sign(&ca.current, now).unwrap()),
             ("previous", previous.certificate),
         ] {

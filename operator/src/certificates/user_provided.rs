@@ -2,14 +2,13 @@
 //! any node receives it.
 
 use super::{
-    CertificateAuthority, CertificateInfo, CertificateWithKey, DAY, DesiredCertificate, authority::Signer,
-    split_bundle, text,
+    CertificateAuthority, CertificateInfo, CertificateWithKey, DAY, DesiredCertificate, split_bundle, text,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use ottla_api::names::{CA_FILE, CERTIFICATE_FILE, KEY_FILE};
 use ottla_client::admin::{CertificatePurpose, Identity};
-use rcgen::KeyPair;
+use ottla_pki::{KeyPair, Signer, pem};
 use std::collections::BTreeSet;
 
 /// The reason for rejecting a Secret. Each message is appended to the Secret's name.
@@ -100,9 +99,9 @@ pub fn read_ca(
         renew_before: None,
     };
     let sample = desired
-        .issue(&authority, now, &key)
+        .issue(&authority.current, now, &key)
         .map_err(|error| UnusableSecret::CannotSign(error.to_string()))?;
-    match desired.issue_reason(Some((&sample.certificate, &ca.key)), &authority, now) {
+    match desired.issue_reason(Some((&sample.certificate, &ca.key)), &authority.current, now) {
         Some(reason) => Err(UnusableSecret::CannotSign(reason.to_string())),
         None => Ok(authority),
     }
@@ -115,7 +114,7 @@ fn read(
 ) -> Result<(CertificateWithKey, CertificateInfo, String), UnusableSecret> {
     let chain: Vec<_> = split_bundle(required_text(secret, CERTIFICATE_FILE)?).collect();
     let (certificate, info) = chain.first().cloned().ok_or(UnusableSecret::MissingPem(CERTIFICATE_FILE))?;
-    let key = format!("{}\n", without_leading_blocks(required_text(secret, KEY_FILE)?));
+    let key = format!("{}\n", pem::skip_to_private_key(required_text(secret, KEY_FILE)?));
 
     Identity::read(certificate.as_bytes(), key.as_bytes(), certificate.as_bytes())
         .map_err(|_| UnusableSecret::KeyMismatch)?;
@@ -127,14 +126,4 @@ fn read(
         split_bundle(required_text(secret, CA_FILE).unwrap_or_default()).filter(|root| !chain.contains(root));
     let parents = chain.iter().skip(1).cloned().chain(roots).map(|(pem, _)| pem).collect();
     Ok((CertificateWithKey { certificate, key }, info, parents))
-}
-
-/// Drops the PEM blocks before a private key, such as the `EC PARAMETERS` that `openssl ecparam` writes.
-fn without_leading_blocks(text: &str) -> &str {
-    let blocks = text.match_indices("-----BEGIN ").filter_map(|(at, _)| text.get(at..));
-    let is_key = |block: &str| block.lines().next().is_some_and(|line| line.contains("PRIVATE KEY"));
-    match blocks.enumerate().find(|(_, block)| is_key(block)) {
-        Some((1.., key)) => key,
-        _ => text,
-    }
 }

@@ -3,12 +3,11 @@
 //! A Secret that differs may be newer than the export, or may have been generated when the cluster was
 //! recreated empty. Only the user knows which, so a difference that affects clients needs a [`SecretPolicy`].
 
-use ottla_api::export::{
-    CA_FIELDS, CA_LINEAGE_KEYS, CA_ORIGIN_KEY, REPLACED_FOR, ca_secrets, certificate_bodies,
-};
+use ottla_api::export::{CA_FIELDS, CA_LINEAGE_KEYS, CA_ORIGIN_KEY, REPLACED_FOR, ca_secrets};
 use ottla_api::names;
 use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
 use ottla_definition::secrets::{is_generated, signing_ca};
+use ottla_pki::pem::certificate_bodies;
 use serde_json::{Value, json};
 
 use super::file::ExportFile;

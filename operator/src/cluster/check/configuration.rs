@@ -12,11 +12,11 @@ use crate::{
         spec::{Invalid, Node, ValidatedCluster, configuration},
     },
     kafka::{ConfigKind, KafkaError, Pool},
-    memo,
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use ottla_api::names;
+use ottla_client::memo;
 use ottla_config::{
     Config, ConfigError, ConfigErrors, NoConfigs, Origin, POLICY_CLASSES, Sources, is_passthrough_key, keys,
 };

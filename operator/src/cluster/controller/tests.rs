@@ -95,7 +95,7 @@ async fn due_for_renewal() -> SecretStore {
 
     let ca = CertificateAuthority::read(&store.get("demo-admin-ca")).unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
-    let old = desired.issue(&ca, add_seconds(clock::now(), -80 * DAY), &key).unwrap();
+    let old = desired.issue(&ca.current, add_seconds(clock::now(), -80 * DAY), &key).unwrap();
     store.patch(NODE, &json!({"data": {"tls.crt": bytes(&old.certificate), "tls.key": bytes(&old.key)}}));
     store
 }

@@ -15,6 +15,7 @@ use ottla_api::{
     reasons::cluster::{EXPORT_OUTDATED, NOT_EXPORTED},
 };
 use ottla_client::admin::fingerprint;
+use ottla_pki::pem;
 
 /// The value of `status.backup.secrets`.
 ///
@@ -81,7 +82,7 @@ pub async fn ca_conflict(cluster: &KafkaCluster, client: &Client) -> Result<Opti
 
 fn has_ca(secret: &Secret, expected: &str) -> bool {
     let bundles = CA_LINEAGE_KEYS.into_iter().filter_map(|key| certificates::text(secret, key));
-    bundles.flat_map(export::certificate_bodies).any(|body| fingerprint(body.as_bytes()) == expected)
+    bundles.flat_map(pem::certificate_bodies).any(|body| fingerprint(body.as_bytes()) == expected)
 }
 
 async fn secret_versions(key: &ClusterKey, client: &Client) -> Result<ExportedVersions, kube::Error> {

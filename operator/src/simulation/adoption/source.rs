@@ -2,7 +2,7 @@
 //! That controller ignores the admission policy, so the order of the steps alone must protect the volumes.
 
 use crate::{
-    certificates::{CertificateAuthority, DAY, DesiredCertificate, authority::Signer, bytes},
+    certificates::{CertificateAuthority, DAY, DesiredCertificate, bytes},
     clock, ids,
     simulation::{
         api::{Actor, CONFIG_MAPS, PODS, PVCS, SECRETS, SERVICES, STATEFUL_SETS, items, text},
@@ -16,6 +16,7 @@ use crate::{
 use aws_lc_rs::{digest, hmac};
 use ottla_adoption::SourceKind;
 use ottla_client::admin::CertificatePurpose;
+use ottla_pki::Signer;
 use ottla_quorum::image::ConfigResource;
 use ottla_wire::records::metadata::{AccessControlEntryRecord, UserScramCredentialRecord};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
@@ -266,7 +267,8 @@ impl World {
                 validity: 365 * DAY,
                 renew_before: None,
             };
-            let signed = desired_cert.issue(&ca, clock::now(), &KeyPair::generate().unwrap()).unwrap();
+            let signed =
+                desired_cert.issue(&ca.current, clock::now(), &KeyPair::generate().unwrap()).unwrap();
             self.add_secret(&name, &[(&format!("{name}.crt"), &signed.certificate)]);
             self.add_service(kind, &name, &pod(kind, id)["metadata"]["labels"]);
         }

@@ -3,13 +3,13 @@
 use super::secret::text;
 use crate::certificates::{
     CertificateAuthority, CertificateInfo, CertificateWithKey, DAY, DesiredCertificate, IssueError,
-    IssueReason, key_store,
+    IssueReason,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use ottla_api::user::Authentication;
 use ottla_client::admin::CertificatePurpose;
-use rcgen::KeyPair;
+use ottla_pki::{StorePassword, generate_key, key_store};
 use std::collections::BTreeSet;
 
 /// The Secret key of the certificate. This and the following keys match Strimzi's.
@@ -64,7 +64,7 @@ impl UserCertificate {
         let part = |key| secret.and_then(|secret| text(secret, key)).map(str::to_owned);
         let leaf = part(CERTIFICATE).zip(part(KEY));
         let existing = leaf.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
-        if let Some(reason) = desired.issue_reason(existing, ca, now) {
+        if let Some(reason) = desired.issue_reason(existing, &ca.current, now) {
             return Err(reason);
         }
 
@@ -89,9 +89,8 @@ impl UserCertificate {
         now: Timestamp,
         keystore_password: String,
     ) -> Result<Self, IssueError> {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-        let leaf = desired.issue(ca, now, &key)?;
-        let keystore = key_store(&leaf, &desired.subject, &keystore_password)?;
+        let leaf = desired.issue(&ca.current, now, &generate_key()?)?;
+        let keystore = key_store(&leaf, &desired.subject, StorePassword::Secret(&keystore_password))?;
         Ok(Self { leaf, keystore, keystore_password, ca_bundle: ca.trust_bundle() })
     }
 
@@ -121,8 +120,7 @@ mod tests {
     }
 
     fn new_ca() -> CertificateAuthority {
-        let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        apply_ca_step(None, &DesiredCa::default(), ("Clients", "demo"), at(0), &mut key).unwrap()
+        apply_ca_step(None, &DesiredCa::default(), ("Clients", "demo"), at(0), &mut generate_key).unwrap()
     }
 
     #[test]

@@ -3,10 +3,10 @@
 //! To avoid rewriting an unchanged credential, the password is hashed with the stored salt and compared. With
 //! a new salt, the hashes would always differ.
 
-use crate::{kafka::SaltedPassword, memo};
+use crate::kafka::SaltedPassword;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use ottla_api::user::AuthenticationType;
-use ottla_client::{ScramHash, scram_salt};
+use ottla_client::{ScramHash, memo, scram_salt};
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::num::NonZeroU32;
 

@@ -2,7 +2,9 @@
 
 use super::{assert_is_valid, connect, full_spec, settings, stateful_set, with_input};
 use crate::{
-    OperatorImage, json,
+    OperatorImage,
+    fixtures::released,
+    json,
     workers::{
         budget, download_check,
         downloads::Progress,
@@ -195,14 +197,6 @@ fn only_prometheus_and_two_more_namespaces_read_the_metrics_of_a_secured_cluster
     assert_eq!(Vec::from_iter(namespaces), ["monitoring", "ottla", "shop"]);
     assert_eq!(rule(full_spec(), false), json!({"ports": [{"port": 9404, "protocol": "TCP"}]}));
     assert_eq!(rule(json!({}), true), Value::Null);
-}
-
-/// An object that release 0.3.0 has stored on a real cluster.
-fn released(kind: &str, name: &str) -> Value {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released-objects/2e851577e2d9/secured.json");
-    let text = std::fs::read_to_string(path).unwrap();
-    let mut objects = text.lines().filter_map(|line| line.trim_end_matches(',').parse::<Value>().ok());
-    objects.find(|object| object["kind"] == kind && json::name(object) == name).unwrap()
 }
 
 #[test]

@@ -16,7 +16,7 @@ use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::O
 use kube::{Api, Resource, ResourceExt};
 use ottla_api::{KafkaCluster, names};
 use ottla_client::admin::CertificatePurpose;
-use rcgen::SubjectPublicKeyInfo;
+use ottla_pki::SubjectPublicKeyInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Followed by the ID of a request.
@@ -111,7 +111,7 @@ fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Resu
         renew_before: None,
     };
 
-    let certificate = desired.sign(ca, request.at.min(clock::now()), &request.key);
+    let certificate = desired.sign(&ca.current, request.at.min(clock::now()), &request.key);
     let certificate = certificate.map_err(|error| WriteError::Certificate(error.to_string()))?;
     tracing::info!(cluster, request = request.id, "issued a certificate for kubectl ottla");
     Ok(certificate)
@@ -126,7 +126,6 @@ mod tests {
         fixtures::{self, SecretStore},
     };
     use ottla_client::admin::{Identity, UnixTime};
-    use rcgen::KeyPair;
 
     #[tokio::test]
     async fn only_a_current_request_gets_a_certificate_and_it_lasts_an_hour() {
@@ -143,7 +142,7 @@ mod tests {
         )
         .await
         .unwrap();
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let key = ottla_pki::generate_key().unwrap();
         let now = clock::now();
         let request = |seconds| format!("{}\n{}", add_seconds(now, seconds), key.public_key_pem());
         let all = [

@@ -38,7 +38,6 @@ use ottla_api::{
     names,
 };
 use ottla_client::admin::Identity;
-use rcgen::KeyPair;
 use renewal::{Generators, Renewal, RenewalInputs};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,7 +190,7 @@ fn with_generators(
     renew: impl FnOnce(&mut Generators<'_>) -> Result<Renewal, IssueError>,
 ) -> Result<Renewal, WriteError> {
     let renewal = renew(&mut Generators {
-        key: &mut || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
+        key: &mut ottla_pki::generate_key,
         password: &mut || ids::random().to_string(),
     });
     renewal.map_err(|error| match error {

@@ -4,7 +4,7 @@ use super::{authorities::CaRotation, retention};
 use crate::{
     certificates::{
         CertificateAuthority, CertificateWithKey, DAY, DesiredCertificate, IssueError, IssueReason,
-        authority::OPTIONAL_KEYS, bytes, text, trust_store, user_provided::UnusableSecret,
+        authority::OPTIONAL_KEYS, bytes, text, user_provided::UnusableSecret,
     },
     cluster::{
         build::{self, address::Addresses, certificate_names, security::SecurityFile},
@@ -17,7 +17,7 @@ use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::ResourceExt;
 use ottla_api::{cluster::CaStatus, names};
 use ottla_client::admin::{CertificatePurpose, OPERATOR, fingerprint};
-use rcgen::KeyPair;
+use ottla_pki::{KeyPair, PkiError, StorePassword, trust_store};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The validity of node and operator certificates, in seconds.
@@ -48,7 +48,7 @@ pub struct RenewalInputs<'a> {
 /// Generators of private keys and passwords.
 pub struct Generators<'a> {
     /// Generates a private key.
-    pub key: &'a mut dyn FnMut() -> Result<KeyPair, rcgen::Error>,
+    pub key: &'a mut dyn FnMut() -> Result<KeyPair, PkiError>,
     /// Generates a password.
     pub password: &'a mut dyn FnMut() -> String,
 }
@@ -182,7 +182,7 @@ impl RenewalInputs<'_> {
     ) -> Result<CertificateWithKey, IssueError> {
         let part = |key| self.existing_secret(secret).and_then(|secret| text(secret, key));
         let existing = part(names::CERTIFICATE_FILE).zip(part(names::KEY_FILE));
-        let why = match (desired.issue_reason(existing, ca, self.now), existing) {
+        let why = match (desired.issue_reason(existing, &ca.current, self.now), existing) {
             (None, Some((certificate, key))) => {
                 return Ok(CertificateWithKey { certificate: certificate.to_owned(), key: key.to_owned() });
             }
@@ -199,7 +199,7 @@ impl RenewalInputs<'_> {
             cluster = self.cluster.name, secret, reason = %why,
             "issuing certificate"
         );
-        desired.issue(ca, self.now, &(generators.key)()?)
+        Ok(desired.issue(&ca.current, self.now, &(generators.key)()?)?)
     }
 
     /// Builds the data of the clients' trust Secret. The Java truststore differs each time it is generated,
@@ -229,7 +229,7 @@ impl RenewalInputs<'_> {
             .map_or_else(&mut generators.password, str::to_owned);
         let parts = [
             (names::CA_FILE, bytes(&trusted)),
-            (store, ByteString(trust_store(&trusted, &store_password)?)),
+            (store, ByteString(trust_store(&trusted, StorePassword::Secret(&store_password))?)),
             (password, bytes(&store_password)),
         ];
         Ok(parts.map(|(key, value)| (key.to_owned(), value)).into())

@@ -21,7 +21,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Client, ResourceExt};
 use ottla_api::names;
 use ottla_client::admin::{CertificatePurpose, Identity};
-use rcgen::KeyPair;
+use ottla_pki::generate_key;
 use serde_json::json;
 
 /// Reads the cluster-wide Secrets.
@@ -46,12 +46,14 @@ pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Ide
 
     let existing = operator_secret
         .and_then(|secret| text(secret, names::CERTIFICATE_FILE).zip(text(secret, names::KEY_FILE)));
-    if stored.is_some() && operator_certificate_spec().issue_reason(existing, &authority, now).is_none() {
+    if stored.is_some()
+        && operator_certificate_spec().issue_reason(existing, &authority.current, now).is_none()
+    {
         return stored;
     }
 
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
-    let signed = operator_certificate_spec().issue(&authority, now, &key).ok()?;
+    let key = generate_key().ok()?;
+    let signed = operator_certificate_spec().issue(&authority.current, now, &key).ok()?;
     let trusted = authority.node_trust_bundle();
     Identity::read(signed.certificate.as_bytes(), signed.key.as_bytes(), trusted.as_bytes()).ok()
 }
@@ -120,8 +122,8 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
         }
     };
 
-    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
-    let signed = desired.issue(&cluster_ca, now, &key).ok()?;
+    let key = generate_key().ok()?;
+    let signed = desired.issue(&cluster_ca.current, now, &key).ok()?;
     let Some(file) = text(secret, names::SECURITY_FILE) else {
         return Some(tls_secret_data(&signed, &cluster_ca));
     };

@@ -5,7 +5,7 @@ mod ports;
 mod services;
 
 use crate::{
-    certificates::{bytes, text, trust_store},
+    certificates::{bytes, text},
     cluster::{
         build::{address::Addresses, adoption::dns_alias},
         observe::{self, Observed},
@@ -26,6 +26,7 @@ use ottla_api::{
     cluster::{AdoptedNodeState, Adoption},
     names,
 };
+use ottla_pki::{StorePassword, trust_store};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -174,8 +175,8 @@ async fn update_strimzi_ca_secret(
     let mut data = BTreeMap::from([(names::CA_FILE, bytes(trusted))]);
     let [store, password] = names::TRUST_STORE_FILES;
     if let Some(password) = text(&strimzi_secret, password) {
-        let file =
-            trust_store(trusted, password).map_err(|error| WriteError::Certificate(error.to_string()))?;
+        let file = trust_store(trusted, StorePassword::Secret(password))
+            .map_err(|error| WriteError::Certificate(error.to_string()))?;
         data.insert(store, ByteString(file));
     }
     context

@@ -39,7 +39,6 @@ use ottla_wire::{
         register_broker_record::BrokerEndpoint,
     },
 };
-use rcgen::KeyPair;
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
@@ -82,7 +81,7 @@ impl Fixture {
     /// A cluster without users, and the address of its broker.
     async fn new() -> (Arc<Self>, String) {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
-        let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        let mut key = ottla_pki::generate_key;
         let signer = apply_ca_step(None, &DesiredCa::default(), ("Clients", "demo"), clock::now(), &mut key);
         let fixture = Arc::new(Self {
             signer: signer.unwrap(),

@@ -228,7 +228,8 @@ fn adds_a_missing_public_root_to_the_trust_bundle_or_warns() {
     assert!(fixture.reconcile().warnings.first().unwrap().contains("lacks the root CA"));
 
     // Only the issuer's name selects the root, so any key may sign.
-    let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|der| crate::certificates::pem(der));
+    let roots =
+        webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|der| ottla_pki::pem::encode_certificate(der));
     let root = roots
         .into_iter()
         .find(|pem| CertificateInfo::read(pem).unwrap().subject.ends_with("ISRG Root X1"))

@@ -13,6 +13,7 @@ use crate::{
 };
 use jiff::Timestamp;
 use ottla_client::admin::{CertificatePurpose, UnixTime};
+use ottla_pki::KeyPair;
 use serde_json::Value;
 
 /// A simulated cluster with its Secrets and a clock.
@@ -64,7 +65,7 @@ impl CertificateFixture {
         let keys = &mut self.generated_keys;
         let mut key = || {
             *keys += 1;
-            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            ottla_pki::generate_key()
         };
         let mut generators = Generators { key: &mut key, password: &mut || "secret".to_owned() };
         let addresses = Addresses::default();
@@ -319,7 +320,7 @@ fn reissues_a_server_only_certificate() {
         renew_before: None,
     };
     let key = KeyPair::generate().unwrap();
-    let signed = before.issue(&fixture.cluster_ca(), fixture.now, &key).unwrap();
+    let signed = before.issue(&fixture.cluster_ca().current, fixture.now, &key).unwrap();
     let data = fixture.secret(NODE).data.as_mut().unwrap();
     data.insert(names::CERTIFICATE_FILE.to_owned(), bytes(&signed.certificate));
     data.insert(names::KEY_FILE.to_owned(), bytes(&signed.key));

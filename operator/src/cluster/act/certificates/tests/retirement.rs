@@ -18,7 +18,7 @@ impl CertificateFixture {
     /// Whether the holder of this CA's key can pass as a node, to the nodes and to the operator alike.
     fn admits(&mut self, ca: &CertificateAuthority) -> bool {
         let key = KeyPair::generate().unwrap();
-        let signed = renewal::operator_certificate_spec().issue(ca, self.now, &key).unwrap();
+        let signed = renewal::operator_certificate_spec().issue(&ca.current, self.now, &key).unwrap();
         let presented = signed.certificate + &ca.chain();
         let at = UnixTime::since_unix_epoch(self.now.as_duration().unsigned_abs());
 

@@ -78,7 +78,9 @@ async fn distributes_the_list_to_all_nodes_without_changing_other_files() {
 }
 
 fn operators_certificate(ca: &CertificateAuthority) -> String {
-    renewal::operator_certificate_spec().sign(ca, clock::now(), &KeyPair::generate().unwrap()).unwrap()
+    renewal::operator_certificate_spec()
+        .sign(&ca.current, clock::now(), &KeyPair::generate().unwrap())
+        .unwrap()
 }
 
 #[tokio::test]

@@ -1,12 +1,17 @@
-//! Leaf certificates for nodes, the operator and users.
+//! Leaf certificates: when to issue one, and issuing it.
 
-use super::{
-    BACKDATE_SECONDS, CertificateInfo, IssueError, add_seconds, authority::CertificateAuthority, date,
+use crate::{
+    certificate::CertificateInfo,
+    error::PkiError,
+    signer::{Signer, distinguished_name},
+    validity::{add_seconds, set_validity},
 };
-use crate::memo;
 use jiff::Timestamp;
-use ottla_client::admin::{CertificatePurpose, Identity, UnixTime};
-use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
+use ottla_client::{
+    admin::{CertificatePurpose, Identity, UnixTime},
+    memo,
+};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
 use std::{collections::BTreeSet, fmt, mem::discriminant, time::Duration};
 
 /// The desired properties of a leaf certificate.
@@ -40,7 +45,7 @@ pub struct CertificateWithKey {
 pub enum IssueReason {
     /// No certificate exists.
     Missing,
-    /// The certificate is unusable or was not signed by the current CA.
+    /// The certificate is unusable or was not signed by the CA.
     Invalid(String),
     /// The certificate expires soon.
     Expiring,
@@ -65,28 +70,32 @@ impl DesiredCertificate {
     pub fn issue_reason(
         &self,
         existing: Option<(&str, &str)>,
-        authority: &CertificateAuthority,
+        signer: &Signer,
         now: Timestamp,
     ) -> Option<IssueReason> {
         let Some((certificate, key)) = existing else { return Some(IssueReason::Missing) };
         let info = CertificateInfo::read(certificate);
-        if let Err(reason) = self.verify((certificate, key), info.as_ref(), authority, now) {
+        if let Err(reason) = self.verify((certificate, key), info.as_ref(), signer, now) {
             return Some(IssueReason::Invalid(reason));
         }
         let Some(info) = info else {
             return Some(IssueReason::Invalid("the certificate cannot be parsed".to_owned()));
         };
 
-        let renewal_time = match self.renew_before {
-            Some(renewal) => add_seconds(info.not_after, -renewal),
-            None => info.renewal_time(),
-        };
         // Renewal is pointless if the certificate already expires with its CA.
-        if now >= renewal_time && info.not_after < authority.current.info.not_after {
+        if now >= self.renewal_time(&info) && info.not_after < signer.info.not_after {
             return Some(IssueReason::Expiring);
         }
 
         (!info.names.is_superset(&self.names)).then_some(IssueReason::Names(info.names))
+    }
+
+    /// The time from which a certificate is due for renewal.
+    pub fn renewal_time(&self, certificate: &CertificateInfo) -> Timestamp {
+        match self.renew_before {
+            Some(renewal) => add_seconds(certificate.not_after, -renewal),
+            None => certificate.renewal_time(),
+        }
     }
 
     /// Checks the key, the signature, the purpose and the validity period.
@@ -94,10 +103,10 @@ impl DesiredCertificate {
         &self,
         (certificate, key): (&str, &str),
         certificate_info: Option<&CertificateInfo>,
-        authority: &CertificateAuthority,
+        signer: &Signer,
         now: Timestamp,
     ) -> Result<(), String> {
-        let ca = &authority.current.certificate;
+        let ca = &signer.certificate;
         // The result is the same throughout the validity period.
         let is_current =
             certificate_info.is_some_and(|info| (info.not_before..info.not_after).contains(&now));
@@ -114,11 +123,11 @@ impl DesiredCertificate {
     /// Fails if the certificate cannot be signed.
     pub fn issue(
         &self,
-        authority: &CertificateAuthority,
+        signer: &Signer,
         now: Timestamp,
         key: &KeyPair,
-    ) -> Result<CertificateWithKey, IssueError> {
-        Ok(CertificateWithKey { certificate: self.sign(authority, now, key)?, key: key.serialize_pem() })
+    ) -> Result<CertificateWithKey, PkiError> {
+        Ok(CertificateWithKey { certificate: self.sign(signer, now, key)?, key: key.serialize_pem() })
     }
 
     /// Signs a certificate for a public key, and returns it as PEM.
@@ -127,16 +136,12 @@ impl DesiredCertificate {
     /// Fails if a name is invalid or the CA cannot sign.
     pub fn sign(
         &self,
-        authority: &CertificateAuthority,
+        signer: &Signer,
         now: Timestamp,
         key: &impl rcgen::PublicKeyData,
-    ) -> Result<String, IssueError> {
+    ) -> Result<String, PkiError> {
         let mut params = CertificateParams::new(self.names.iter().cloned().collect::<Vec<_>>())?;
-        params.distinguished_name = rcgen::DistinguishedName::new();
-        if let Some(organization) = self.organization {
-            params.distinguished_name.push(DnType::OrganizationName, organization);
-        }
-        params.distinguished_name.push(DnType::CommonName, self.subject.as_str());
+        params.distinguished_name = distinguished_name(self.organization, &self.subject);
 
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
@@ -148,9 +153,8 @@ impl DesiredCertificate {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
         };
-        params.not_before = date(add_seconds(now, -BACKDATE_SECONDS));
-        params.not_after = date(add_seconds(now, self.validity).min(authority.current.info.not_after));
+        set_validity(&mut params, now, add_seconds(now, self.validity).min(signer.info.not_after));
 
-        Ok(authority.current.sign(&params, None, key)?)
+        signer.sign(&params, None, key)
     }
 }

@@ -4,15 +4,15 @@ use std::hash::Hash;
 
 /// The result of `compute`, which must depend only on `input`.
 pub fn of<T: Clone + 'static, F: FnOnce() -> T>(input: impl Hash, compute: F) -> T {
-    #[cfg(test)]
-    if ottla_client::environment::simulated::current().is_some() {
+    #[cfg(feature = "testing")]
+    if crate::environment::simulated::current().is_some() {
         return cached((std::any::type_name::<F>(), input), compute);
     }
     let _ = input;
     compute()
 }
 
-#[cfg(test)]
+#[cfg(feature = "testing")]
 fn cached<T: Clone + 'static>(input: impl Hash, compute: impl FnOnce() -> T) -> T {
     use std::{
         any::Any,

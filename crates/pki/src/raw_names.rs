@@ -1,6 +1,7 @@
 //! Signs certificates with a CA's name exactly as the CA encodes it. `rcgen` keeps one value per attribute
 //! type, so it cannot express a name such as `DC=com,DC=example`, and it panics on an empty name component.
 
+use crate::error::MALFORMED;
 use rcgen::{CertificateParams, Error, Issuer, KeyIdMethod, KeyPair, PublicKeyData, SigningKey};
 use x509_parser::{
     asn1_rs::{Any, FromDer, Tag, ToDer},
@@ -9,7 +10,7 @@ use x509_parser::{
 };
 
 /// Issues a certificate for `key`, as DER. `subject` replaces the name in `params`.
-pub(super) fn sign(
+pub(crate) fn sign(
     (params, subject): (&CertificateParams, Option<&[u8]>),
     key: &impl PublicKeyData,
     (ca, ca_key): (&X509Certificate<'_>, &KeyPair),
@@ -34,7 +35,7 @@ pub(super) fn sign(
 }
 
 /// The certificate's own key identifier, or a derived one if it has none.
-pub(super) fn key_identifier(certificate: &X509Certificate<'_>) -> KeyIdMethod {
+pub(crate) fn key_identifier(certificate: &X509Certificate<'_>) -> KeyIdMethod {
     let subject_key_id =
         certificate.extensions().iter().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
@@ -42,8 +43,6 @@ pub(super) fn key_identifier(certificate: &X509Certificate<'_>) -> KeyIdMethod {
         });
     subject_key_id.map_or(KeyIdMethod::Sha256, KeyIdMethod::PreSpecified)
 }
-
-const MALFORMED: Error = Error::CouldNotParseCertificate;
 
 /// The elements of a DER sequence, each with its header.
 fn elements(sequence: &[u8]) -> Result<Vec<&[u8]>, Error> {

@@ -1,0 +1,3 @@
+mod bundles;
+mod issuing;
+mod released;

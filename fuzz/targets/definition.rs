@@ -3,11 +3,12 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use ottla_api::json::kind;
 use ottla_backup::definition::{Base64, DefinitionBundle, StoredDefinition};
 use ottla_definition::collect::CREATION_ORDER;
 use ottla_definition::combine::Access;
 use ottla_definition::encoding::{PrivateKeys, pack, unpack};
-use ottla_definition::object::{SECRET, kind};
+use ottla_definition::object::SECRET;
 use ottla_definition::review::review;
 use ottla_definition::stored::{SecretSource, restorable};
 

@@ -2,11 +2,12 @@
 //! objects would not fit into the operator's memory.
 
 use jiff::Timestamp;
+use ottla_api::json::{kind, name, text};
 use ottla_api::names;
 use serde_json::Value;
 
 use crate::members::{Members, with_export_annotations};
-use crate::object::{CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, STORE, TENANT, TOPIC, USER, kind, name, text};
+use crate::object::{CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, STORE, TENANT, TOPIC, USER};
 use crate::portable::{to_portable, with_restore_spec};
 use crate::secrets::SecretReferences;
 

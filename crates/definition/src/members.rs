@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use ottla_api::json::{annotate, annotation, has_field, is_terminating, items, kind, name, remove, text};
 use ottla_api::names::OWNER;
 use ottla_api::reasons::Reason;
 use ottla_api::reasons::tenant::{ACCESS_WITHDRAWN, PREFIX_OVERLAPS};
@@ -12,10 +13,7 @@ use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 use serde_json::{Map, Value};
 
-use crate::object::{
-    CONNECT, CONNECTOR, TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason, is_terminating,
-    kafka_name, kind, kind_and_name, list, name, remove, text,
-};
+use crate::object::{CONNECT, CONNECTOR, TENANT, TOPIC, USER, has_reason, kafka_name, kind_and_name};
 use crate::portable::with_explicit_group;
 
 /// Condition reasons of rejected resources. Such a resource has no effect now, but could take effect in a
@@ -120,7 +118,7 @@ fn grant_times(member: &Value) -> Option<String> {
     // A tenant that has not taken effect has no grant yet.
     member.pointer("/status/usage")?;
     let created = member.pointer("/metadata/creationTimestamp")?;
-    let namespaces = list(member, "/spec/namespaces").iter().filter_map(Value::as_str);
+    let namespaces = items(member, "/spec/namespaces").iter().filter_map(Value::as_str);
     let times: Map<_, _> = namespaces.map(|namespace| (namespace.to_owned(), created.clone())).collect();
     Some(Value::Object(times).to_string())
 }
@@ -145,7 +143,7 @@ fn exclusion_reason(member: &Value, owned_topics: &BTreeSet<String>) -> Option<S
 }
 
 fn is_in_effect(member: &Value) -> bool {
-    let has_created = |field: &str| !list(member, &format!("/status/made/{field}")).is_empty();
+    let has_created = |field: &str| !items(member, &format!("/status/made/{field}")).is_empty();
     match kind(member) {
         TOPIC => has_field(member, "/status/topicId"),
         TENANT => has_field(member, "/status/usage"),

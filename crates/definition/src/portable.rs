@@ -2,10 +2,11 @@
 
 use ottla_api::cluster::state_listener_security;
 use ottla_api::connect::names::RESUMED_ON;
+use ottla_api::json::{has_field, kind, name, remove, set, text};
 use ottla_api::names::{self, SECRETS_EXPORTED, STORE_CHANGE, STORE_TAKEOVER};
 use serde_json::{Value, json};
 
-use crate::object::{CONNECT, TOPIC, has_field, kind, name, remove, set, text};
+use crate::object::{CONNECT, TOPIC};
 
 /// Annotations that describe the original objects, or pause or approve actions on the original cluster.
 const DROPPED_ANNOTATIONS: [&str; 6] = [

@@ -1,11 +1,10 @@
 //! Lists what a person must recognize before an untrusted definition is applied: the code that it runs, who
 //! gets full access, and where it sends data.
 
+use ottla_api::json::{self, kind, name, text};
 use serde_json::Value;
 
-use crate::object::{
-    CLUSTER, CONNECT, CONNECTOR, SECRET, STORE, TENANT, kind, kind_and_name, list, name, text,
-};
+use crate::object::{CLUSTER, CONNECT, CONNECTOR, SECRET, STORE, TENANT, kind_and_name};
 use crate::secrets::is_generated;
 
 /// For each kind, the fields of its spec to show. `*` stands for all items of a list.
@@ -82,7 +81,7 @@ pub fn review(items: &[Value]) -> Vec<String> {
             }
         }
         if kind(item) == CLUSTER {
-            settings.extend(list(item, "/spec/listeners").iter().map(describe_listener));
+            settings.extend(json::items(item, "/spec/listeners").iter().map(describe_listener));
             settings
                 .extend(item["spec"].get("authorization").is_none().then(|| "no authorization".to_owned()));
         }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use ottla_api::export::{ca_secrets, is_ca_or_truststore};
+use ottla_api::json::{kind, label, name, secret_text};
 use ottla_api::names;
 use ottla_client::admin::fingerprint;
 use ottla_pki::pem::certificate_bodies;
 use serde_json::Value;
 
-use crate::object::{SECRET, kind, label, name, secret_text};
+use crate::object::SECRET;
 
 /// The label of a user's Secret: the name of its cluster.
 pub const USER_OF: &str = "ottla.dev/user-of";

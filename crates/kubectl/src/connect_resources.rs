@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use ottla_api::json::{items, kind, name, namespace, text};
 use serde_json::Value;
 
 use crate::kubectl::Kubectl;
-use crate::object::{CONNECT, CONNECTOR, kind, list, name, text};
+use crate::object::{CONNECT, CONNECTOR};
 use crate::terminal::table;
 use ottla_api::reasons::cluster::READY;
 use ottla_api::reasons::connect::NOT_SEEN;
@@ -71,7 +72,7 @@ pub fn format(objects: &[Value]) -> String {
             format!("{}/{}", namespace(connect), name(connect)),
             text(connect, "/status/readyWorkers").to_owned(),
             format!("{ready}/{}", connectors.len()),
-            list(connect, "/status/unmanagedConnectors").len().to_string(),
+            items(connect, "/status/unmanagedConnectors").len().to_string(),
             state(connect).to_owned(),
         ]
     };
@@ -88,7 +89,8 @@ pub fn format(objects: &[Value]) -> String {
 
 /// Such a connector may be a stopped one, whose resource was deleted while it had no workers.
 pub fn unmanaged_warning(connect: &Value) -> Option<String> {
-    let names = Vec::from_iter(list(connect, "/status/unmanagedConnectors").iter().filter_map(Value::as_str));
+    let names =
+        Vec::from_iter(items(connect, "/status/unmanagedConnectors").iter().filter_map(Value::as_str));
     (!names.is_empty()).then(|| {
         format!(
             "KafkaConnect {}/{} has connectors without a KafkaConnector: {names:?}. To remove one, create a \
@@ -99,14 +101,10 @@ pub fn unmanaged_warning(connect: &Value) -> Option<String> {
     })
 }
 
-fn namespace(object: &Value) -> &str {
-    text(object, "/metadata/namespace")
-}
-
 /// The reason of the `Ready` condition.
 fn state(object: &Value) -> &str {
     let ready =
-        list(object, "/status/conditions").iter().find(|condition| text(condition, "/type") == "Ready");
+        items(object, "/status/conditions").iter().find(|condition| text(condition, "/type") == "Ready");
     ready.map_or(NOT_SEEN.as_str(), |condition| text(condition, "/reason"))
 }
 

@@ -5,9 +5,10 @@ use std::io::{self, IsTerminal as _, Read, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use ottla_api::json::kind;
 use ottla_convert::{Input, MAX_INPUT_BYTES, Options};
 
-use crate::object::{CONNECT, kind};
+use crate::object::CONNECT;
 
 /// Arguments of `convert`.
 #[derive(Debug, clap::Args)]

@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use jiff::Timestamp;
 use ottla_api::connect::names::CONNECT;
 use ottla_api::export::RESTORE_CAS;
+use ottla_api::json::{kind, label, remove};
 use ottla_api::names::{self, OWNER, SECRETS_EXPORTED};
 use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
@@ -20,7 +21,7 @@ use serde_json::{Value, json};
 use crate::cluster::{Cluster, TOPIC_AND_USER_KINDS};
 use crate::connect_resources;
 use crate::kubectl::Kubectl;
-use crate::object::{TENANT, kind, label, remove};
+use crate::object::TENANT;
 
 #[derive(Debug, clap::Args)]
 pub struct Export {

@@ -85,7 +85,7 @@ impl Objects {
             ("kind", json!(self.kind.kind)),
             ("metadata", json!(object.metadata)),
         ] {
-            ottla_definition::object::set(&mut json, &[key], value);
+            ottla_api::json::set(&mut json, &[key], value);
         }
         json
     }

@@ -9,6 +9,7 @@ use crate::{
     triggers::ClusterKey,
 };
 use kube::api::ListParams;
+use ottla_api::json::{name, secret_text};
 use ottla_api::{export, names};
 use ottla_backup::{
     definition::{DefinitionPart, PartContent},
@@ -18,7 +19,6 @@ use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
 use ottla_definition::{
     collect::Resources,
     encoding::{PublicKeys, SecretsWriter, pack},
-    object::{name, secret_text},
     portable::to_portable,
     secrets::{SecretReferences, USER_OF},
 };

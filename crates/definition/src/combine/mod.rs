@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use ottla_api::json::{items, kind, name, remove, set, text};
 use ottla_backup::protections::retention_limit;
 use serde_json::{Value, json};
 
 use crate::object::{
-    CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, STORE, TENANT, TOPIC, USER, kafka_name, kind, kind_and_name,
-    list, name, remove, set, text,
+    CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, STORE, TENANT, TOPIC, USER, kafka_name, kind_and_name,
 };
 use crate::retention::{LIMITS, RetentionLimit};
 
@@ -87,7 +87,7 @@ fn without_withdrawn_access(resource: &Value, later: Option<&Value>) -> Option<V
         (TENANT, Some(later)) => {
             let mut tenant = later.clone();
             keep_common_items(&mut tenant, resource, "/spec/namespaces");
-            (!list(&tenant, "/spec/namespaces").is_empty()).then_some(tenant)
+            (!items(&tenant, "/spec/namespaces").is_empty()).then_some(tenant)
         }
         (TOPIC, later) => {
             let mut topic = resource.clone();
@@ -111,8 +111,8 @@ fn without_withdrawn_access(resource: &Value, later: Option<&Value>) -> Option<V
 }
 
 fn keep_common_items(resource: &mut Value, other: &Value, pointer: &str) {
-    if let Some(Value::Array(items)) = resource.pointer_mut(pointer) {
-        items.retain(|item| list(other, pointer).contains(item));
+    if let Some(Value::Array(own)) = resource.pointer_mut(pointer) {
+        own.retain(|item| items(other, pointer).contains(item));
     }
 }
 
@@ -121,15 +121,16 @@ fn narrowed_user(earlier: &Value, later: &Value) -> Value {
     const RULES: &str = "/spec/authorization/acls";
     let is_deny = |rule: &Value| text(rule, "/type") == "deny";
     let was_allowed = |rule: &Value, operation: &Value| {
-        list(earlier, RULES).iter().any(|old| {
+        items(earlier, RULES).iter().any(|old| {
             let has_same_target = ["resource", "host"].iter().all(|field| old[field] == rule[field]);
-            !is_deny(old) && has_same_target && list(old, "/operations").contains(operation)
+            !is_deny(old) && has_same_target && items(old, "/operations").contains(operation)
         })
     };
 
     let mut rules = Vec::new();
-    for rule in list(later, RULES) {
-        let operations = list(rule, "/operations").iter().filter(|it| is_deny(rule) || was_allowed(rule, it));
+    for rule in items(later, RULES) {
+        let operations =
+            items(rule, "/operations").iter().filter(|it| is_deny(rule) || was_allowed(rule, it));
         let operations = Vec::from_iter(operations.cloned());
         if !operations.is_empty() {
             let mut narrowed = rule.clone();
@@ -137,11 +138,11 @@ fn narrowed_user(earlier: &Value, later: &Value) -> Value {
             rules.push(narrowed);
         }
     }
-    let removed = list(earlier, RULES).iter().filter(|rule| !list(later, RULES).contains(rule));
+    let removed = items(earlier, RULES).iter().filter(|rule| !items(later, RULES).contains(rule));
     rules.extend(removed.filter(|rule| is_deny(rule)).cloned());
 
     let mut user = later.clone();
-    if rules != list(later, RULES) {
+    if rules != items(later, RULES) {
         set(&mut user, &["spec", "authorization"], json!({"type": "simple", "acls": rules}));
     }
     user
@@ -158,7 +159,7 @@ fn with_access_of(earlier: &Value, later: &Value) -> Value {
     for (field, key) in NODE_LISTS {
         for item in spec.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten() {
             let later_item =
-                list(later, &format!("/spec/{field}")).iter().find(|other| other[key] == item[key]);
+                items(later, &format!("/spec/{field}")).iter().find(|other| other[key] == item[key]);
             copy_access_properties(item, later_item.unwrap_or(&Value::Null));
         }
     }
@@ -223,8 +224,8 @@ fn raise_default(cluster: &mut Value, limit: &RetentionLimit, minimum: i64) {
 
 fn shortest_default(cluster: &Value, limit: &RetentionLimit) -> i64 {
     let common = configured(&cluster["spec"], limit).unwrap_or(limit.default);
-    let items = NODE_LISTS.into_iter().flat_map(|(field, _)| list(cluster, &format!("/spec/{field}")));
-    items.filter_map(|item| configured(item, limit)).fold(common, i64::min)
+    let nodes = NODE_LISTS.into_iter().flat_map(|(field, _)| items(cluster, &format!("/spec/{field}")));
+    nodes.filter_map(|node| configured(node, limit)).fold(common, i64::min)
 }
 
 /// The limit that the `config` of `parent` sets.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use ottla_api::export::{ExportedVersions, RESTORE_CAS};
+use ottla_api::json::{annotate, has_field, items, kind, name, text};
 use ottla_api::names;
 use ottla_api::reasons::Reason;
 use ottla_api::reasons::cluster::{
@@ -14,9 +15,7 @@ use serde_json::Value;
 
 use crate::collect::{Collector, Resources};
 use crate::members::Members;
-use crate::object::{
-    CLUSTER, CONFIG_MAP, SECRET, TENANT, annotate, has_field, has_reason, kind, list, name, text,
-};
+use crate::object::{CLUSTER, CONFIG_MAP, SECRET, TENANT, has_reason};
 use crate::portable::to_portable;
 use crate::secrets::{ca_fingerprints, is_generated};
 
@@ -101,7 +100,7 @@ fn check_restorable(cluster: &Value) -> Result<(), ExportError> {
 }
 
 fn status_warnings(cluster: &Value) -> impl Iterator<Item = &str> {
-    list(cluster, "/status/warnings").iter().filter_map(Value::as_str)
+    items(cluster, "/status/warnings").iter().filter_map(Value::as_str)
 }
 
 fn tenant_users_config_map<'a>(cluster: &Value, objects: &'a [Value]) -> Option<&'a Value> {

@@ -1,10 +1,11 @@
+use ottla_api::json::annotation;
 use ottla_api::tenant::GRANTED_AT;
 use ottla_api::user::EXPORTED_AT;
 
 use serde_json::json;
 
 use super::*;
-use crate::object::{TOPIC, USER, annotation};
+use crate::object::{TOPIC, USER};
 
 fn object(kind: &str, name: &str, spec: &Value) -> Value {
     let metadata = json!({"name": name, "namespace": "shop", "uid": "u", "ownerReferences": []});

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use ottla_api::export::{RESTORE_CAS, is_ca_or_truststore};
+use ottla_api::json::{annotate, annotation, kind, name, remove, secret_text, set_secret_text, text};
 use ottla_api::names;
 use ottla_api::user::EXPORTED_AT;
 use ottla_backup::definition::{DefinitionBundle, StoredDefinition};
@@ -16,10 +17,7 @@ use serde_json::Value;
 use crate::collect::{CREATION_ORDER, creation_rank};
 use crate::combine::{Access, combine};
 use crate::encoding::{EncodingError, PrivateKeys, unpack};
-use crate::object::{
-    CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, TENANT, USER, annotate, annotation, kind, kind_and_name,
-    name, remove, secret_text, set_secret_text, text,
-};
+use crate::object::{CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, TENANT, USER, kind_and_name};
 use crate::portable::{make_new, to_portable};
 use crate::secrets::{SecretReferences, ca_fingerprints, is_generated};
 

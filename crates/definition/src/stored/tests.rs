@@ -1,10 +1,11 @@
 use age::secrecy::ExposeSecret as _;
+use ottla_api::json::set;
 use ottla_backup::definition::Base64;
 use serde_json::json;
 
 use super::*;
 use crate::encoding::{PublicKeys, SecretsWriter, pack};
-use crate::object::{STORE, set};
+use crate::object::STORE;
 use crate::secrets::USER_OF;
 
 const CA: &str = "demo-clients-ca";

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use ottla_api::KafkaTenant;
+use ottla_api::json::kind;
 use ottla_api::reasons::Reason;
 use ottla_api::reasons::connect::{CLUSTER_NOT_FOUND, HIBERNATED, SCALED_TO_ZERO};
 use ottla_api::reasons::connector::WORKERS_STOPPED;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use super::{Cluster, DependentResource, TOPIC_AND_USER_KINDS, read_tenant};
 use crate::connect_resources;
 use crate::kubectl::Kubectl;
-use crate::object::{CONNECT, has_reason, kind};
+use crate::object::{CONNECT, has_reason};
 
 const TENANTS: &str = "kafkatenants.ottla.dev";
 /// The reasons of workers and connectors that are stopped on purpose.

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::PodStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::cluster::{AdoptedNode, AdoptionPhase, EnforcementMode};
 use ottla_api::conditions::{self, ConditionType};
+use ottla_api::json;
 use ottla_api::rollout::{PlanStatus, RolloutState, RolloutStatus};
 use ottla_api::{
     KafkaCluster, KafkaClusterSpec, KafkaClusterStatus, KafkaTenant, KafkaTopic, KafkaUser, names,
@@ -18,7 +19,7 @@ use serde::de::Error as _;
 use serde_json::{Value, json};
 
 use super::kubectl::Kubectl;
-use super::{lenient, object};
+use super::lenient;
 
 const CLUSTERS: &str = "kafkaclusters.ottla.dev";
 /// The kinds that refer to a cluster through `spec.cluster`.
@@ -158,11 +159,11 @@ impl Pod {
 impl DependentResource {
     /// A KafkaConnect or KafkaConnector. `connect` is the KafkaConnect that names its cluster.
     pub fn of_connect(object: &Value, connect: &Value) -> serde_json::Result<Self> {
-        let conditions = object::list(object, "/status/conditions").iter();
+        let conditions = json::items(object, "/status/conditions").iter();
         Ok(Self {
-            kind: object::kind(object).to_owned(),
+            kind: json::kind(object).to_owned(),
             metadata: Metadata::of(object)?,
-            cluster: object::text(connect, "/spec/cluster").to_owned(),
+            cluster: json::text(connect, "/spec/cluster").to_owned(),
             cluster_namespace: connect
                 .pointer("/spec/clusterNamespace")
                 .and_then(Value::as_str)

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use ottla_api::connect::names::connector_path;
+use ottla_api::json::{name, text};
 use ottla_api::reasons::connector::CONFLICT;
 use serde_json::Value;
 
@@ -11,7 +12,7 @@ use super::offsets::ConnectorOffsets;
 use super::worker::Worker;
 use crate::connect_resources::CONNECTORS;
 use crate::kubectl::Kubectl;
-use crate::object::{has_reason, name, text};
+use crate::object::has_reason;
 use crate::terminal::{Confirmation, print_line, read_text};
 
 #[derive(Debug, clap::Subcommand)]

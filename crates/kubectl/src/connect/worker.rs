@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use ottla_api::connect::names::{self, REST_PORT};
+use ottla_api::json::{secret_text, text};
 use ottla_api::names::{CA_FILE, CERTIFICATE_FILE, KEY_FILE};
 use ottla_client::admin::{AdminClient, Identity};
 use serde_json::Value;
 
 use crate::connect_resources::CONNECTS;
 use crate::kubectl::Kubectl;
-use crate::object::{secret_text, text};
 use crate::tunnel::{Tunnel, local_address};
 
 /// A worker gives up on a request after 90 s.

@@ -8,6 +8,7 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, ensure};
+use ottla_api::json::{kind, name, set, text};
 use ottla_definition::combine::Access;
 use ottla_definition::review::review;
 use serde_json::{Value, json};
@@ -18,7 +19,7 @@ use super::store::StoreSettings;
 use super::{RestoreOptions, RestoreStep, SecretPolicy, plan, rehearsal};
 use crate::export::{read_objects, write_private_file};
 use crate::kubectl::Kubectl;
-use crate::object::{CLUSTER, CONFIG_MAP, kind, name, set, text};
+use crate::object::{CLUSTER, CONFIG_MAP};
 use crate::terminal::{Confirmation, escape_control_characters};
 
 /// Each patch is one run of kubectl.

@@ -7,10 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_api::json::{kind, remove, text};
 use ottla_api::names::OWNER;
 use serde_json::Value;
 
-use crate::object::{kafka_name, kind, kind_and_name, remove, text};
+use crate::object::{kafka_name, kind_and_name};
 
 /// Removes the owner annotation from each conflicting resource in `exported`, and returns warnings.
 pub(super) fn clear_conflicting_owners(exported: &mut [Value], existing: &[Value]) -> Vec<String> {

@@ -22,7 +22,7 @@ impl ResumeConnectors {
             "connectors write to other systems, so name the cluster's namespace with --namespace={namespace}"
         );
         let resource = kubectl.get(&cluster.reference())?.context("the cluster has been deleted")?;
-        let cluster_id = crate::object::text(&resource, "/status/clusterId");
+        let cluster_id = ottla_api::json::text(&resource, "/status/clusterId");
         ensure!(!cluster_id.is_empty(), "KafkaCluster {name} has not started yet; run `kubectl ottla why`");
 
         self.confirmation.prompt(&format!(

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use ottla_api::json::{has_field, kind, name, remove, set_secret_text};
 use ottla_convert::Input;
 use ottla_definition::portable::to_portable;
 use serde_json::Value;
 
 use super::RestoreError;
 use crate::object::{
-    CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, STORE, TENANT, TOPIC, USER, has_field, kind,
-    kind_and_name, name, remove, set_secret_text,
+    CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, STORE, TENANT, TOPIC, USER, kind_and_name,
 };
 
 const KINDS: [&str; 9] = [CLUSTER, CONFIG_MAP, CONNECT, CONNECTOR, SECRET, STORE, TENANT, TOPIC, USER];

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
+use ottla_api::json::{kind, name, set};
 use ottla_backup::time;
 use ottla_definition::combine::Access;
 use ottla_definition::encoding::PrivateKeys;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 use super::reader::ReaderOptions;
 use super::store::StoreSettings;
 use crate::kubectl::Kubectl;
-use crate::object::{CLUSTER, kind, name, set};
+use crate::object::CLUSTER;
 use crate::terminal::escape_control_characters;
 
 /// The options that need `--store`.

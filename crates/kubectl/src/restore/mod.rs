@@ -19,6 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_api::cluster::state_listener_security;
 use ottla_api::conditions;
 use ottla_api::export::{RESTORE_CAS, ca_secrets};
+use ottla_api::json::{
+    annotate, annotation, has_field, is_terminating, items, kind, label, name, remove, set, text,
+};
 use ottla_api::names::{self, OWNER};
 use ottla_api::reasons::cluster::RESTORE_REFUSED;
 use ottla_api::user::EXPORTED_AT;
@@ -28,10 +31,7 @@ use serde_json::Value;
 
 use self::file::ExportFile;
 use self::secrets::SecretComparison;
-use crate::object::{
-    CLUSTER, CONFIG_MAP, CONNECT, TENANT, TOPIC, USER, annotate, annotation, has_field, has_reason,
-    is_terminating, kind, kind_and_name, label, list, name, remove, set, text,
-};
+use crate::object::{CLUSTER, CONFIG_MAP, CONNECT, TENANT, TOPIC, USER, has_reason, kind_and_name};
 
 /// The maximum number of conflicting Secrets that an error lists.
 const MAX_LISTED_SECRETS: usize = 20;
@@ -248,7 +248,7 @@ fn target_state(cluster: &Value, live_objects: &LiveObjects<'_>) -> TargetState 
     let is_observed =
         existing.pointer("/status/observedGeneration") == existing.pointer("/metadata/generation");
     let reports_hold = |it: &Value| conditions::reports_hold(text(it, "/type"), text(it, "/reason"));
-    if is_observed && list(existing, "/status/conditions").iter().any(reports_hold) {
+    if is_observed && items(existing, "/status/conditions").iter().any(reports_hold) {
         return TargetState::Held;
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, bail, ensure};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
+use ottla_api::json::{items, name, secret_text, set};
 use ottla_api::names;
 use ottla_api::object_store::applied::{AppliedStore, StorePurpose};
 use ottla_api::object_store::mounts;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::store::StoreSettings;
 use crate::kubectl::Kubectl;
-use crate::object::{kind_and_name, list, name, secret_text};
+use crate::object::kind_and_name;
 
 const GENERATED_NAME: &str = "ottla-restore-";
 /// Kubernetes stops the pod after this time if the command was interrupted.
@@ -121,9 +122,9 @@ impl TemporaryObjects<'_> {
         mut labels: BTreeMap<String, String>,
     ) -> anyhow::Result<String> {
         labels.insert("app.kubernetes.io/managed-by".to_owned(), "kubectl-ottla".to_owned());
-        crate::object::set(&mut object, &["apiVersion"], json!("v1"));
-        crate::object::set(&mut object, &["metadata", "generateName"], json!(GENERATED_NAME));
-        crate::object::set(&mut object, &["metadata", "labels"], json!(labels));
+        set(&mut object, &["apiVersion"], json!("v1"));
+        set(&mut object, &["metadata", "generateName"], json!(GENERATED_NAME));
+        set(&mut object, &["metadata", "labels"], json!(labels));
 
         let name = self.kubectl.create(&object)?;
         self.references.push(format!("{resource}/{name}"));
@@ -165,8 +166,8 @@ fn default_image(kubectl: &Kubectl) -> anyhow::Result<String> {
     let operators: Vec<Value> =
         kubectl.list(&selection).with_context(|| format!("failed to find the operator; {HINT}"))?;
 
-    let containers = operators.iter().flat_map(|operator| list(operator, "/spec/template/spec/containers"));
-    let arguments = containers.flat_map(|container| list(container, "/args")).filter_map(Value::as_str);
+    let containers = operators.iter().flat_map(|operator| items(operator, "/spec/template/spec/containers"));
+    let arguments = containers.flat_map(|container| items(container, "/args")).filter_map(Value::as_str);
     let images: BTreeSet<&str> =
         arguments.filter_map(|argument| argument.strip_prefix("--broker-image=")).collect();
     match Vec::from_iter(images)[..] {

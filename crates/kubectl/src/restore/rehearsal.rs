@@ -1,11 +1,12 @@
 //! Turns the objects of a restore into a rehearsal, which leaves production alone.
 
 use ottla_api::cluster::ListenerType;
+use ottla_api::json::{self, kind, name, remove, set};
 use ottla_api::names;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use crate::object::{CLUSTER, CONFIG_MAP, TENANT, kind, list, name, remove, set};
+use crate::object::{CLUSTER, CONFIG_MAP, TENANT};
 
 /// Removes the backup, which would mark production's as outdated, the external listeners, which would claim
 /// its addresses, and the tenants.
@@ -14,7 +15,7 @@ pub fn apply(items: &mut Vec<Value>) {
     remove(cluster, "/spec", "backup");
 
     let (external, mut listeners): (Vec<Value>, Vec<Value>) =
-        list(cluster, "/spec/listeners").iter().cloned().partition(is_external);
+        json::items(cluster, "/spec/listeners").iter().cloned().partition(is_external);
     if listeners.is_empty() {
         listeners.extend(external.first().map(as_internal));
     }

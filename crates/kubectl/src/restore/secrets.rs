@@ -4,6 +4,7 @@
 //! recreated empty. Only the user knows which, so a difference that affects clients needs a [`SecretPolicy`].
 
 use ottla_api::export::{CA_FIELDS, CA_LINEAGE_KEYS, CA_ORIGIN_KEY, REPLACED_FOR, ca_secrets};
+use ottla_api::json::{name, remove, secret_text, set, set_secret_text, text};
 use ottla_api::names;
 use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
 use ottla_definition::secrets::{is_generated, signing_ca};
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::file::ExportFile;
 use super::{LiveObjects, RestorePlan, RestoreStep, SecretPolicy};
-use crate::object::{kind_and_name, name, remove, secret_text, set, set_secret_text, text};
+use crate::object::kind_and_name;
 
 const USER_PROVIDED_CA_FIELDS: [&str; 2] =
     ["/spec/security/clusterCa/secretName", "/spec/security/clientsCa/secretName"];

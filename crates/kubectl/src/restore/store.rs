@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use ottla_api::json::{kind, name, text};
 use ottla_definition::portable::to_portable;
 use serde_json::Value;
 
 use super::file;
 use crate::kubectl::Kubectl;
-use crate::object::{SECRET, STORE, kind, kind_and_name, name, text};
+use crate::object::{SECRET, STORE, kind_and_name};
 
 pub struct StoreSettings {
     /// The `KafkaObjectStore`.

@@ -1,9 +1,8 @@
 //! Merges the exported `tenant-users` ConfigMap, which tracks the tenants' users, into a ConfigMap left
 //! behind by another cluster of the same name (docs/dev/formats.md).
 
+use ottla_api::json::{set, text};
 use serde_json::{Map, Value};
-
-use crate::object::{set, text};
 
 /// Returns `existing`, updated for a restore of the cluster `source_cluster_id`.
 pub(super) fn merged(existing: &Value, exported: &Value, source_cluster_id: &str) -> Value {

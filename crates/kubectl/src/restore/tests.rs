@@ -1,9 +1,10 @@
+use ottla_api::json::{secret_text, set_secret_text};
 use ottla_client::admin::REVOCATION_FILE;
 use serde_json::json;
 
 use super::SecretPolicy::{Fail, Keep, Replace};
 use super::*;
-use crate::object::{CLUSTER, SECRET, TOPIC, secret_text, set_secret_text};
+use crate::object::{CLUSTER, SECRET, TOPIC};
 
 const CA: &str = "demo-admin-ca";
 const CLIENTS_CA: &str = "demo-clients-ca";

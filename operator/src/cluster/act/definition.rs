@@ -25,8 +25,8 @@ pub fn publish(
             "metadata": {"name": cluster.name, "labels": resource.labels(), "annotations": resource.annotations()},
             "spec": spec,
         }));
-        ottla_definition::object::set(&mut manifest, &["metadata", "namespace"], json!(cluster.namespace));
-        ottla_definition::object::set(&mut manifest, &["status", "clusterId"], json!(cluster.cluster_id.to_string()));
+        ottla_api::json::set(&mut manifest, &["metadata", "namespace"], json!(cluster.namespace));
+        ottla_api::json::set(&mut manifest, &["status", "clusterId"], json!(cluster.cluster_id.to_string()));
 
         let public_keys = backup.spec.public_keys.clone();
         let has_secrets = cluster.is_secured() && !public_keys.is_empty();

@@ -49,11 +49,13 @@ pub fn recorded_acls(resource: &KafkaConnector) -> AclSet {
     resource.status.iter().flat_map(|status| &status.acls).filter_map(|text| Acl::parse(text)).collect()
 }
 
-/// `workers` is `None` while no worker responds. `verdict` applies a tenant's rules.
+/// `workers` is `None` while no worker responds. The rules of `undeclared` count toward the limit. `verdict`
+/// applies a tenant's rules.
 pub fn assess<'a>(
     resources: impl Iterator<Item = &'a Parsed<KafkaConnector>>,
     workers: Option<(&Listing, &WorkerFacts<'_>)>,
     worker_acls: AclSet,
+    undeclared: &AclSet,
     verdict: &dyn Fn(&Acl) -> AclVerdict,
 ) -> Assessments {
     let mut resources = Vec::from_iter(resources);
@@ -64,7 +66,7 @@ pub fn assess<'a>(
 
     let mut all = Assessments { by_resource: BTreeMap::new(), acls: worker_acls };
     all.acls.extend(resources.iter().flat_map(|parsed| recorded_acls(&parsed.resource)));
-    let mut scopes: BTreeSet<AclScope> = all.acls.iter().map(|acl| acl.scope.clone()).collect();
+    let mut scopes: BTreeSet<AclScope> = all.acls.union(undeclared).map(|acl| acl.scope.clone()).collect();
 
     let mut owners = BTreeMap::new();
     for parsed in resources {

@@ -16,3 +16,4 @@ mod references;
 pub mod status;
 #[cfg(test)]
 mod tests;
+pub mod undeclared_writes;

@@ -6,15 +6,15 @@ use super::{
     observe::{AdmittedCluster, Pass},
 };
 use crate::{
-    acl::{self, Acl, AclSet, MAX_RULES},
+    acl::{self, AclSet, MAX_RULES},
     connector::decision::GrantedAcls,
     host::AclVerdict,
     json,
-    kubernetes::{Kind, KubeError},
+    kubernetes::Kind,
     resource::is_degraded,
     workers::{
         access::{self, Login},
-        admission::{self, ConnectKey},
+        admission,
         spec::ExactlyOnce,
     },
 };
@@ -27,11 +27,6 @@ use ottla_api::{
     user::AuthenticationType,
 };
 use serde_json::Value;
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// Tasks stop some time after their connector is changed or deleted, and need their ACLs for a last commit.
-const REVOCATION_DELAY: Duration = Duration::from_secs(30);
 
 impl ConnectLoop {
     /// Returns the ACLs that connectors can rely on.
@@ -147,7 +142,7 @@ impl ConnectLoop {
         })
     }
 
-    /// The needed ACLs, and those of `current` whose revocation is not due yet.
+    /// The needed ACLs, and those of `current` that cannot be revoked yet.
     async fn next_acls(
         &mut self,
         pass: &Pass,
@@ -155,22 +150,12 @@ impl ConnectLoop {
         needed: &AclSet,
         current: &AclSet,
     ) -> Result<AclSet, Blocker> {
-        // Without the list of connectors, the needs are incomplete.
-        let now = Instant::now();
-        let is_complete = pass.listing.is_ok() || self.observed.connectors.is_empty();
-        let since = |acl: &Acl| self.unneeded_acls.get(acl).copied().filter(|_| is_complete).unwrap_or(now);
-        self.unneeded_acls = current.difference(needed).map(|acl| (acl.clone(), since(acl))).collect();
-
-        let is_due = |since: &Instant| now >= *since + REVOCATION_DELAY;
-        let due = self.unneeded_acls.iter().filter(|(_, since)| is_due(since)).map(|(acl, _)| acl.clone());
-        for acl in self.acls_in_use(pass, needed, due.collect()).await? {
-            self.unneeded_acls.insert(acl, now);
-        }
-
+        let lingering = self.lingering_acls(pass, needed, current).await?;
         let mut acls = needed.clone();
-        let lingering = self.unneeded_acls.iter().filter(|(_, since)| !is_due(since)).map(|(acl, _)| acl);
-        if acl::rule_count(needed.iter().chain(lingering.clone())) <= MAX_RULES {
-            acls.extend(lingering.cloned());
+        for more in [self.undeclared_writes.acls(), lingering] {
+            if acl::rule_count(acls.iter().chain(&more)) <= MAX_RULES {
+                acls.extend(more);
+            }
         }
 
         let username = self.username(&pass.connect);
@@ -180,29 +165,6 @@ impl ConnectLoop {
             AclVerdict::Forbidden(_) => false,
         });
         Ok(acls)
-    }
-
-    /// The ACLs of `due` whose revocation must wait.
-    async fn acls_in_use(&mut self, pass: &Pass, needed: &AclSet, due: AclSet) -> Result<AclSet, KubeError> {
-        self.undeclared_writes.retain(|acl, _| self.unneeded_acls.contains_key(acl));
-        // Deleting the CRD leaves the connectors running.
-        if due.is_empty() || self.kube.is_connector_crd_deleted().await? {
-            return Ok(due);
-        }
-
-        match self.find_undeclared_writes(pass, needed, &due).await {
-            Ok(found) => {
-                let in_use = found.keys().cloned().collect();
-                self.undeclared_writes.retain(|acl, _| !due.contains(acl));
-                self.undeclared_writes.extend(found);
-                Ok(in_use)
-            }
-            Err(error) => {
-                let ConnectKey { namespace, name } = &self.key;
-                tracing::warn!(connect = name, namespace, %error, "failed to read active topics; keeping the ACLs");
-                Ok(due.into_iter().filter(Acl::is_topic_write).collect())
-            }
-        }
     }
 
     /// Deletes the generated user once all workers have restarted with another login.

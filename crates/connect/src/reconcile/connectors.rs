@@ -62,6 +62,7 @@ impl ConnectLoop {
             self.observed.connectors.values(),
             pass.connectors().zip(facts.as_ref()),
             acls,
+            &self.undeclared_writes.acls(),
             &verdict,
         )
     }
@@ -172,6 +173,7 @@ impl ConnectLoop {
             are_secrets_current: pass.are_secrets_current(),
             redactor: self.secrets.redactor(knows_secrets),
             secrets_redactor: self.secrets.redactor(true),
+            undeclared_writes: &self.undeclared_writes,
             is_marked: &|connector| self.ownership.is_marked(connector),
             is_topic_missing: &|topic| is_topic_missing(pass, topic),
         };

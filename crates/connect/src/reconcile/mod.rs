@@ -14,16 +14,16 @@ mod monitor;
 mod observe;
 mod observed;
 mod ownership;
+mod revocation;
 mod secret_cache;
 mod status;
-mod undeclared_writes;
 mod workload;
 
 pub use inbox::Inbox;
 
 use crate::{
     acl::{Acl, AclSet},
-    connector::decision::ConnectorMemory,
+    connector::{decision::ConnectorMemory, undeclared_writes::UndeclaredWrites},
     host::{GroupLags, Host, Settings},
     kubernetes::{Kind, KubeError, Kubernetes},
     overview::Overview,
@@ -44,7 +44,6 @@ use ownership::OwnershipSync;
 use secret_cache::SecretCache;
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
-use undeclared_writes::UndeclaredWrite;
 
 /// Kafka Connect has no watch, so its state is polled.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -156,8 +155,7 @@ struct ConnectLoop {
     granted_acls: AclSet,
     /// The user's ACLs that nothing needs any more, and since when.
     unneeded_acls: BTreeMap<Acl, Instant>,
-    /// Those of them that stay, because a source would drop records without them.
-    undeclared_writes: BTreeMap<Acl, UndeclaredWrite>,
+    undeclared_writes: UndeclaredWrites,
 
     transient_blocker: Stopwatch,
     missing_workers: Stopwatch,
@@ -200,7 +198,7 @@ impl ConnectLoop {
             denials: Denials::default(),
             granted_acls: AclSet::new(),
             unneeded_acls: BTreeMap::new(),
-            undeclared_writes: BTreeMap::new(),
+            undeclared_writes: UndeclaredWrites::default(),
             transient_blocker: Stopwatch::default(),
             missing_workers: Stopwatch::default(),
             unready_pods: Stopwatch::default(),

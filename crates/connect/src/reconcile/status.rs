@@ -1,6 +1,6 @@
 //! Writes the status of a `KafkaConnect`.
 
-use super::{Blocker, ConnectLoop, observe::Pass, undeclared_writes::UndeclaredWrite};
+use super::{Blocker, ConnectLoop, observe::Pass};
 use crate::{
     kubernetes::{Kind, KubeError},
     redaction,
@@ -109,8 +109,7 @@ impl ConnectLoop {
                 Some(Outcome::degraded(WORKER_UNHEALTHY, problem, false))
             }
             Ok(_) if outcome.state == State::Ready => {
-                let undeclared = self.undeclared_writes.values().next().map(UndeclaredWrite::outcome);
-                self.unmanaged_loss(pass).or(undeclared).or(Some(outcome))
+                self.unmanaged_loss(pass).or_else(|| self.undeclared_writes.outcome()).or(Some(outcome))
             }
             _ => Some(outcome),
         }

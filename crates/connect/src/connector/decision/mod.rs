@@ -17,6 +17,7 @@ use super::{
     plan::{self, Action, ConfigState},
     references::References,
     status,
+    undeclared_writes::UndeclaredWrites,
 };
 use crate::{
     acl::{Acl, AclSet},
@@ -68,6 +69,7 @@ pub struct WorkerState<'a> {
     pub redactor: Redactor<'a>,
     /// Removes only the values of the mounted Secrets, even if the workers have others.
     pub secrets_redactor: Redactor<'a>,
+    pub undeclared_writes: &'a UndeclaredWrites,
     /// Whether the config topic records that a resource owns the connector with this name.
     pub is_marked: &'a dyn Fn(&str) -> bool,
     /// Whether a topic is known not to exist, and a write would not create it.
@@ -235,11 +237,12 @@ impl Decider<'_> {
     }
 
     /// A tolerant source keeps the ACLs of its active topics. So before it gives up one of its own, those are
-    /// reset, and only a topic that it writes again counts.
+    /// reset, and only a topic that it writes again counts. A reset would also erase its undeclared topics.
     fn pending_topics_reset(&self, desired: &DesiredConnector, running: &RunningConnector) -> Option<Intent> {
         let resource = &self.parsed.resource;
         let intent = intent(resource.metadata.generation);
         let is_pending = running.is_tolerant_source()
+            && !self.workers.undeclared_writes.has(&resource.connector_name())
             && recorded_acls(resource).difference(&desired.acls).any(Acl::is_topic_write)
             && !self.memory.attempts.has_succeeded(Action::ResetTopics, intent);
         is_pending.then_some(intent)

@@ -163,3 +163,50 @@ fn a_tolerant_sink_keeps_no_write_acl_for_the_topic_that_it_reads() {
     harness.run_for(60);
     assert!(!may_write(&harness, "shop.orders"));
 }
+
+#[test]
+fn an_undeclared_topic_outlasts_another_change_of_the_spec() {
+    let mut harness = pipeline();
+    apply_tolerant_source(&mut harness, "shop.orders", &["shop.a", "shop.b"]);
+    harness.delete(Connector, "orders");
+    harness.wait_for_reason(Connect, CONNECT, "UndeclaredTopic", 80);
+
+    // A stopped source does not report its topics again.
+    harness.edit(Connector, "tolerant", &json!({"state": "stopped", "writes": ["shop.a"]}));
+    harness.run_for(60);
+    harness.crash_operator(0);
+    harness.run_for(120);
+    assert!(may_write(&harness, "shop.orders") && !may_write(&harness, "shop.b"));
+}
+
+#[test]
+fn a_source_without_a_resource_keeps_only_its_topic_of_a_broad_acl_while_its_workers_are_down() {
+    let mut harness = pipeline();
+    let rule = json!({"resource": {"type": "topic", "name": "shop.old", "patternType": "prefix"}, "operations": ["All"]});
+    harness.edit(Connector, "orders", &json!({"acls": [rule]}));
+    harness.wait_for_connector("orders", 20);
+    let config =
+        json!({"connector.class": SOURCE, "tasks.max": "1", "topic": "shop.old1", "errors.tolerance": "all"});
+    let config = serde_json::from_value(config).unwrap();
+    harness.call(&RestRequest::create("legacy", &config, TargetState::Running));
+
+    for name in ["orders", "archive"] {
+        harness.delete(Connector, name);
+        wait_until_gone(&mut harness, name, 20);
+    }
+    harness.world().checks.workers_disturbed_until = u64::MAX;
+    for _ in 0..90 {
+        for worker in harness.world().workers.values_mut() {
+            worker.is_hanging = true;
+        }
+        harness.run_for(1);
+    }
+    for worker in harness.world().workers.values_mut() {
+        worker.is_hanging = false;
+    }
+
+    harness.wait_for_reason(Connect, CONNECT, "UndeclaredTopic", 300);
+    harness.run_for(60);
+    assert_eq!(connector_acls(&harness), ["allow Write topic literal * shop.old1"]);
+    assert!(!harness.connector("legacy").unwrap().has_dropped_records);
+}

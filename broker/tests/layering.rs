@@ -46,7 +46,8 @@ fn the_broker_depends_on_no_kubernetes_crate() {
     let tree = String::from_utf8(output.stdout).unwrap();
     let crates = Vec::from_iter(tree.lines().filter_map(|line| line.split(' ').next()));
     assert!(crates.contains(&"ottla-tools"), "{tree}");
-    for name in ["ottla-adoption", "ottla-api", "ottla-convert", "ottla-kubectl", "k8s-openapi"] {
+    for name in ["ottla-adoption", "ottla-api", "ottla-convert", "ottla-kubectl", "ottla-pki", "k8s-openapi"]
+    {
         assert!(!crates.contains(&name), "`cargo tree -p ottla-broker -i {name}` shows the dependency");
     }
 }

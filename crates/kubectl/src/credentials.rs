@@ -28,7 +28,7 @@ struct Credentials {
     ca: String,
 }
 
-/// The client's TLS properties. Brokers of a release without inter-broker TLS need none.
+/// The client's TLS properties. Brokers without inter-broker TLS need none.
 pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<(&'static str, String)>> {
     if !cluster.has_inter_broker_tls() {
         return Ok(Vec::new());

@@ -51,7 +51,7 @@ spec:
                         id: {description: "Node ID.", format: int32, maximum: 99999.0, minimum: 0.0, type: integer}
                         pool: {description: "Name of its pool in `spec.nodePools`.", maxLength: 63, type: string}
                         rack: {description: "The node's `broker.rack`, unless `spec.rack` is set.", maxLength: 253, nullable: true, type: string}
-                        state: {description: "Which side runs the node. The CRD shows the description of the enum.", enum: [source, preparing, adopting, adopted, returning], type: string}
+                        state: {description: "Which side runs the node. `source`: the old pod runs. `preparing`: the old DNS name also leads to the new Service. `adopting`: the new pod starts once the old one is gone. `adopted`: it is in sync. `returning`: it stops.", enum: [source, preparing, adopting, adopted, returning], type: string}
                         subdomain: {description: "Name of the old headless Service.", maxLength: 63, pattern: "^[a-z0-9][-a-z0-9]*$", type: string}
                         volumes:
                           description: The node's existing PVCs.
@@ -76,7 +76,7 @@ spec:
                     type: array
                     x-kubernetes-list-map-keys: [id]
                     x-kubernetes-list-type: map
-                  phase: {description: "How far the adoption is. The CRD shows the description of the enum.", enum: [migrating, committing, committed], type: string}
+                  phase: {description: "How far the adoption is. While `migrating`, a rollback is possible, and the operator only starts and stops nodes as their `state` requires. From `committing` on it manages the cluster. `committed` removes what only old nodes needed.", enum: [migrating, committing, committed], type: string}
                   replicationListener: {description: "Kafka's name of the inter-broker listener.", maxLength: 32, pattern: "^[-A-Z0-9_]+$", type: string}
                   saslSecret: {description: "Name of a Secret with the SASL settings of the old nodes, which apply until the commit.", maxLength: 253, nullable: true, pattern: "^[a-z0-9][-a-z0-9.]*$", type: string}
                   staticQuorum: {default: false, description: "Whether nodes start with `controller.quorum.voters` until the commit. Default: `false`.", type: boolean}

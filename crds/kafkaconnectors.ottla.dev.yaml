@@ -76,7 +76,7 @@ spec:
                 - message: spec.connect cannot be changed
                   rule: self == oldSelf
               connectorName: {description: "Connector name in Kafka Connect, under which its offsets are stored. Cannot be changed. Default: `metadata.name`.", maxLength: 253, nullable: true, pattern: "^[a-zA-Z0-9][a-zA-Z0-9._>:@+=-]*$", type: string}
-              state: {default: running, description: "The state to keep the connector in. The CRD shows the description of the enum.", enum: [running, paused, stopped], type: string}
+              state: {default: running, description: "The state to keep the connector in: `running`, `paused` to suspend the tasks, or `stopped` to remove them and release their resources. All states keep the offsets. Default: `running`.", enum: [running, paused, stopped], type: string}
               tasksMax: {description: "Maximum number of tasks. Default: `tasks.max` of `spec.config`, or else `1`.", format: int32, maximum: 1000.0, minimum: 1.0, nullable: true, type: integer}
               writes:
                 description: 'Topics that the connector may write: names, or prefixes that end with `*`. With a `topic.creation.*` property, it may also create them. A sink''s ACLs follow from its `topics`, and need no entry.'
@@ -137,14 +137,14 @@ spec:
                 required: [consecutive, count, lastCause, lastTime]
                 type: object
               runningTasks: {description: "Number of running tasks and of all tasks, such as `2/3`.", nullable: true, type: string}
-              state: {description: "State of the connector. The CRD shows the description of the enum.", enum: [Running, Paused, Stopped, Failed, Restarting, Unassigned, Unknown, null], nullable: true, type: string}
+              state: {description: "State of the connector as reported by Kafka Connect. It is `Unknown` while the responsible worker is not healthy.", enum: [Running, Paused, Stopped, Failed, Restarting, Unassigned, Unknown, null], nullable: true, type: string}
               tasks:
                 description: State of each task, up to 100. Tasks that do not run take precedence.
                 items:
                   description: State of a task.
                   properties:
                     id: {description: "Task ID.", format: int32, type: integer}
-                    state: {description: "State of the task. The CRD shows the description of the enum.", enum: [Running, Paused, Stopped, Failed, Restarting, Unassigned, Unknown], type: string}
+                    state: {description: "State of the task as reported by Kafka Connect. It is `Unknown` while its worker is not healthy.", enum: [Running, Paused, Stopped, Failed, Restarting, Unassigned, Unknown], type: string}
                     worker: {description: "Name of the pod that runs the task.", nullable: true, type: string}
                   required: [id, state]
                   type: object

@@ -8,7 +8,7 @@ use super::{
     world::{ClusterState, Ms, World},
 };
 use crate::{
-    acl::{AclScope, AclSet},
+    acl::{Acl, AclScope, AclSet},
     host::TopicFacts,
     json,
     kubernetes::Kind,
@@ -24,7 +24,7 @@ use ottla_api::{
         properties::{SINK_GROUP, apache_sink_group},
     },
     reasons::connect::NOT_PERMITTED,
-    user::{Operation, ResourceType},
+    user::{Operation, PatternType, ResourceType},
 };
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,6 +91,17 @@ impl WorkerProcess {
     }
 }
 
+/// Whether Kafka's authorizer allows `access` because of `rule`.
+fn covers(rule: &Acl, access: &Acl) -> bool {
+    let is_match = match rule.scope.pattern_type {
+        PatternType::Prefix => access.scope.name.starts_with(&rule.scope.name),
+        _ => access.scope.name == rule.scope.name,
+    };
+    is_match
+        && rule.scope.resource_type == access.scope.resource_type
+        && [access.operation, Operation::All].contains(&rule.operation)
+}
+
 /// The ACLs that a task with this config uses.
 pub fn used_acls(name: &str, config: &Config) -> AclSet {
     let Some(topic) = config.get("topics") else {
@@ -143,7 +154,8 @@ impl World {
     }
 
     pub fn has_acls(&self, group: &str, acls: &AclSet) -> bool {
-        self.kafka.data.users.get(group).is_some_and(|granted| acls.is_subset(granted))
+        let Some(granted) = self.kafka.data.users.get(group) else { return false };
+        acls.iter().all(|acl| granted.iter().any(|rule| covers(rule, acl)))
     }
 
     fn collect_garbage(&mut self) {

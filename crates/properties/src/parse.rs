@@ -4,8 +4,9 @@
 //! continues a line, dropping the next line's leading whitespace. The key ends at the first unescaped `=`,
 //! `:` or whitespace. `\t`, `\n`, `\r`, `\f` and `\uXXXX` are escapes.
 //!
-//! Text is read as UTF-8. A line that is not valid UTF-8 is read as Latin-1, as in Java, so that comments in
-//! any encoding are harmless. The file is limited to [`MAX_FILE_BYTES`], and the output to twice its size.
+//! Text is read as UTF-8, or as UTF-16 after its byte order mark. A line that is not valid UTF-8 is read as
+//! Latin-1, as in Java, so that comments in any encoding are harmless. The file is limited to
+//! [`MAX_FILE_BYTES`], and the output to twice its size.
 
 use std::borrow::Cow;
 
@@ -37,12 +38,15 @@ pub enum PropertiesError {
     /// `= value` without a key.
     #[error("line {0}: no key before the separator")]
     NoKey(usize),
+    /// The key has a NUL byte, as in UTF-16 without a byte order mark. The property would be ignored.
+    #[error("line {0}: the key contains a NUL byte; save the whole file as UTF-8")]
+    NulByte(usize),
 }
 
 /// All properties in the order of the file, duplicates included: the last one wins.
 ///
 /// # Errors
-/// When the input is too long, or a line has a malformed `\u` escape or no key.
+/// When the input is too long, or a line has a malformed `\u` escape or no valid key.
 pub fn parse(input: &[u8]) -> Result<Vec<Property>, PropertiesError> {
     if input.len() > MAX_FILE_BYTES {
         return Err(PropertiesError::TooLong(input.len()));
@@ -53,8 +57,14 @@ pub fn parse(input: &[u8]) -> Result<Vec<Property>, PropertiesError> {
     logical_lines(text).into_iter().map(|(line, text)| property(line, &text)).collect()
 }
 
-/// Decodes the text as UTF-8, and lines that are not valid UTF-8 as Latin-1.
+/// Decodes the text as UTF-16 if it has that byte order mark. Otherwise it is UTF-8, and lines that are not
+/// valid UTF-8 are Latin-1.
 pub fn decoded(input: &[u8]) -> Cow<'_, str> {
+    match input {
+        [0xff, 0xfe, rest @ ..] => return String::from_utf16le_lossy(rest).into(),
+        [0xfe, 0xff, rest @ ..] => return String::from_utf16be_lossy(rest).into(),
+        _ => {}
+    }
     if let Ok(text) = std::str::from_utf8(input) {
         return Cow::Borrowed(text);
     }
@@ -115,6 +125,9 @@ fn property(line: usize, text: &str) -> Result<Property, PropertiesError> {
     let (raw_key, rest) = text.split_at(end);
     if raw_key.is_empty() {
         return Err(PropertiesError::NoKey(line));
+    }
+    if raw_key.contains('\0') {
+        return Err(PropertiesError::NulByte(line));
     }
 
     let rest = rest.trim_start_matches(is_blank);
@@ -246,6 +259,19 @@ mod tests {
             parse(b"# gr\xf6\xdfe\n# \xca\xfd\x5c\nlog.dirs=/gr\xf6\xdfe\r\nrack=z\xc3\xbcrich\n").unwrap();
         let properties: Vec<_> = properties.into_iter().map(|p| (p.key, p.value)).collect();
         assert_eq!(properties, [pair("log.dirs", "/größe"), pair("rack", "zürich")]);
+    }
+
+    #[test]
+    fn utf_16_is_read_after_its_byte_order_mark_and_refused_without_it() {
+        let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+        let expected = parse("# c\r\nrack=zürich\r\n".as_bytes()).unwrap();
+        for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+            assert_eq!(parse(&utf16("\u{feff}# c\r\nrack=zürich\r\n", unit)).unwrap(), expected);
+        }
+
+        // Windows PowerShell's `>>` appends UTF-16 to a file in any encoding.
+        let appended = [b"a=1\n".to_vec(), utf16("authorizer.class.name=A\r\n", u16::to_le_bytes)].concat();
+        assert_eq!(parse(&appended), Err(PropertiesError::NulByte(2)));
     }
 
     #[test]

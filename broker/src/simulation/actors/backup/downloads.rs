@@ -61,7 +61,10 @@ pub(super) async fn check_faulty_downloads(
 
     let log = replica.restore().await?;
     let actual = if replica.chunk_bytes.is_some() { replica.tiered_batches() } else { local_batches(&log) };
-    let expected = local_batches(intact);
+    let mut expected = local_batches(intact);
+    if replica.chunk_bytes.is_some() && expected.len() > actual.len() {
+        expected.pop_if(|(bytes, _)| is_end_filler(bytes));
+    }
     if actual == expected {
         return Ok(());
     }
@@ -144,6 +147,13 @@ impl FaultyReplica<'_> {
             self.remote_segments.values().flat_map(|(_, aborted)| aborted).copied().collect();
         flag_aborted(retained, &aborted)
     }
+}
+
+/// A local log whose last offsets have no records ends with such a batch, so that followers can fetch up to
+/// its end. A remote segment needs none, because its metadata has the end.
+fn is_end_filler(bytes: &Bytes) -> bool {
+    let header = batches(bytes).next().unwrap().unwrap().header;
+    (header.record_count, header.last_offset_delta, header.max_timestamp) == (0, 0, TimestampMs::NONE.0)
 }
 
 fn local_batches(log: &Log) -> Vec<(Bytes, bool)> {
